@@ -388,7 +388,16 @@ pub(super) fn rerun_ended(draft: &mut Draft<'_>, service: &Service, scope: Rerun
 /// After a revert to the previous version, returns the container that `new`, which never reached a
 /// node, was meant to replace.
 fn unreplaced<'a>(state: &'a State, service: &Service, new: &Task) -> Option<&'a Arc<Task>> {
-    if new.version == service.version || !slot::is_held_back(new) {
+    // A container of a version in between must be replaced in an orderly way.
+    let serves = |other: &Arc<Task>| {
+        other.slot == new.slot
+            && other.version != service.version
+            && slot::takes_requests(state, other)
+    };
+    if new.version == service.version
+        || !slot::is_held_back(new)
+        || state.service_tasks(&service.id).any(serves)
+    {
         return None;
     }
     let mut tasks = state.service_tasks(&service.id);

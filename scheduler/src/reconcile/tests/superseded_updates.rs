@@ -10,6 +10,7 @@ use wharfie_model::task_report::Report;
 
 use super::fleet::{Fate, Fleet};
 use crate::control_plane::command::{Command, DeployOptions, Start};
+use crate::control_plane::tests::world::rollback_of;
 
 /// Deploys three versions of `web`, the last two at the same time. Containers take long to stop.
 fn interrupted(options: &str) -> Fleet {
@@ -226,4 +227,22 @@ fn the_deadline_of_a_created_container_counts_from_its_start() {
     fleet.run(60);
     assert_eq!(fleet.rollout("web").phase, RolloutPhase::Completed);
     assert_eq!(fleet.serving("web"), "1:v2 2:v2");
+}
+
+#[test]
+fn a_rollback_keeps_the_version_in_between_until_its_own_serves() {
+    let mut fleet = Fleet::new("n1");
+    fleet.up("web v1 x2");
+    fleet.run(60);
+    fleet.stop_time = Duration::from_secs(20);
+    fleet.up("web v2 x2");
+    fleet.run(10);
+    fleet.up("web v3 x2 on node.labels.zone==none");
+    fleet.run(30);
+    let serving = fleet.task("v2");
+    fleet.command(rollback_of(&["web"], None)).unwrap();
+    assert_eq!(fleet.task("v2").desired, serving.desired);
+    fleet.settle();
+    (0..10).for_each(|_| fleet.run(30));
+    assert_eq!(fleet.serving("web"), "1:v1 2:v1");
 }
