@@ -314,9 +314,24 @@ impl<H: Host> NodeLoop<H> {
             self.data_in_use = reporter::data_in_use(former, &self.observed);
             self.reported_volumes = None;
         }
+        self.assume_unwanted_volumes(&wanted);
         self.wanted = Some(wanted);
         self.reported_removals.clear();
         self.cancel_unwanted();
+    }
+
+    /// Assumes that a volume exists when its removal is first requested. A move or a restore writes its
+    /// copy without this loop, and an aborted one must not leave that copy behind.
+    fn assume_unwanted_volumes(&mut self, wanted: &Wanted) {
+        let Some(before) = &self.wanted else {
+            return;
+        };
+        for volume in &wanted.assignment.volumes {
+            if volume.remove && !before.assignment.volumes.contains(volume) {
+                (self.observed.volumes.entry(volume.spec.name.clone()))
+                    .or_insert_with(|| Some(volume.spec.clone()));
+            }
+        }
     }
 
     /// Records when containers stopped receiving new connections. A container that was still
