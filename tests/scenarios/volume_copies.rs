@@ -415,3 +415,80 @@ volumes: {data: }
     }
     host.wharfie("-p app down -v -t 0").succeeds();
 }
+
+/// Logs each start in both of its volumes.
+const TWO_VOLUMES: &str = "\
+services:
+  db:
+    image: busybox:1.35
+    init: true
+    command: sh -c 'echo start | tee -a /data/log /wal/log; exec sleep 1000000'
+    volumes: ['data:/data', 'wal:/wal']
+    # HOOK
+volumes: {data: , wal: }
+";
+
+#[test]
+fn the_volumes_of_a_container_are_backed_up_at_the_same_moment() {
+    let cluster = Cluster::of(1, 1);
+    let host = cluster.host(0);
+    host.wharfie("node update --availability drain node0")
+        .succeeds();
+    let hook = "x-wharfie: {backup: {before: echo hook | tee -a /data/log /wal/log}}";
+    for (hook, expected) in [("", "start\n"), (hook, "start\nhook\n")] {
+        host.compose("app", &TWO_VOLUMES.replace("# HOOK", hook), "up -d")
+            .succeeds();
+        log_becomes(host, "start\n");
+        let backup = host.path("backup").display().to_string();
+        host.wharfie(&format!("cluster backup --volumes {backup}"))
+            .succeeds();
+        let logs =
+            format!("tar -xOf {backup} volumes/app_data/log volumes/app_wal/log && rm {backup}");
+        assert_eq!(host.shell(&logs).succeeds().stdout, expected.repeat(2));
+        host.wharfie("-p app down -v").succeeds();
+    }
+}
+
+#[test]
+fn an_interrupted_move_keeps_the_volumes_of_a_container_together() {
+    let cluster = Cluster::of(1, 1);
+    let host = cluster.host(0);
+    host.wharfie("node update --availability drain node1")
+        .succeeds();
+    host.compose("app", TWO_VOLUMES, "up -d").succeeds();
+    host.wharfie("node update --availability active node1")
+        .succeeds();
+    // It takes about 20 seconds to copy.
+    host.exec("app", "db", "head -c 48000000 /dev/urandom >/wal/blob")
+        .succeeds();
+    cluster.slow_down(1, 20_000);
+    let line = "volume move app_data app_wal node1";
+    let mut moving = host
+        .command(binary())
+        .args(line.split(' '))
+        .spawn()
+        .unwrap();
+    let volumes = cluster.host(1).path("data/volumes");
+    cluster.within(secs(60), "the second volume is being copied", || {
+        let found = host.shell(&format!("find {} -name blob", volumes.display()));
+        (!found.stdout.is_empty())
+            .then_some(())
+            .ok_or_else(String::new)
+    });
+    host.shell(&format!("kill {}", moving.id())).succeeds();
+    assert!(!moving.wait().unwrap().success());
+    cluster.speed_up(1);
+    let node = || host.wharfie("-p app ps --format {{.Node}}").stdout;
+    log_becomes(host, "start\nstart\n");
+    assert_eq!(node(), "node0\n");
+    cluster.within(secs(60), "the first volume's copy is deleted", || {
+        (!volumes.join("app_data").exists())
+            .then_some(())
+            .ok_or_else(String::new)
+    });
+
+    host.wharfie(line).succeeds();
+    log_becomes(host, "start\nstart\nstart\n");
+    assert_eq!(node(), "node1\n");
+    host.exec("app", "db", "test -s /wal/blob").succeeds();
+}

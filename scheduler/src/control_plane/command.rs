@@ -333,7 +333,8 @@ pub enum Command {
     },
 }
 
-/// A step in copying a volume's data.
+/// A step in copying a volume's data. Several volumes may begin with the same copy ID: the other steps
+/// and an expiry then apply to all of them at once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CopyStep {

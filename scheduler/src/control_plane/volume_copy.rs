@@ -60,22 +60,27 @@ pub(super) fn execute(
             };
             renew(draft, &volume, &copy);
         }
-        (CopyStep::Begin { .. } | CopyStep::Renew, Some(copy)) => renew(draft, &volume, copy),
-        (CopyStep::Finish, Some(_)) => {
-            let users = volume_copies::affected(draft.state(), name);
-            let state = draft.state();
-            let running = users.iter().filter(|task| {
-                volume_copies::delays_copy(state, task) || volume_copies::must_finish(state, task)
-            });
-            let users: Vec<String> = running.map(|task| task.name.clone()).collect();
-            if !users.is_empty() {
-                let volume = name.to_owned();
-                return Err(CommandError::VolumeInUse { volume, users });
+        (CopyStep::Begin { .. } | CopyStep::Renew, Some(_)) => {
+            for member in volume_copies::members(draft.state(), id) {
+                member
+                    .copy
+                    .iter()
+                    .for_each(|copy| renew(draft, &member, copy));
             }
-            check_anonymous_volumes(state, &volume)?;
-            volume_copies::finish(draft, &volume);
         }
-        (CopyStep::Abort, Some(_)) => volume_copies::abort(draft, &volume),
+        (CopyStep::Finish, Some(_)) => {
+            let members = volume_copies::members(draft.state(), id);
+            for volume in &members {
+                check_unused(draft.state(), &volume.spec.name)?;
+                check_anonymous_volumes(draft.state(), volume)?;
+            }
+            for member in members {
+                // Moving a container records its addresses in each of its volumes.
+                let current = draft.state().volumes.get(&member.spec.name).cloned();
+                volume_copies::finish(draft, &current.unwrap_or(member));
+            }
+        }
+        (CopyStep::Abort, Some(_)) => volume_copies::abort(draft, id),
         // The copy has already expired.
         (CopyStep::Abort, None) => {}
         (CopyStep::Renew | CopyStep::Finish, None) => {
@@ -84,6 +89,19 @@ pub(super) fn execute(
         }
     }
     Ok(Reply::Done)
+}
+
+fn check_unused(state: &State, volume: &str) -> Result<(), CommandError> {
+    let users = volume_copies::affected(state, volume);
+    let running = users.iter().filter(|task| {
+        volume_copies::delays_copy(state, task) || volume_copies::must_finish(state, task)
+    });
+    let users: Vec<String> = running.map(|task| task.name.clone()).collect();
+    if users.is_empty() {
+        return Ok(());
+    }
+    let volume = volume.to_owned();
+    Err(CommandError::VolumeInUse { volume, users })
 }
 
 /// Fails if a container that would move has anonymous volumes. Its node may have reported them only

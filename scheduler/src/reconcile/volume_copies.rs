@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use wharfie_model::container::MountSource;
 use wharfie_model::data::Data;
 use wharfie_model::id::{ContainerId, NodeId};
 use wharfie_model::node::{Node, NodeState};
@@ -45,9 +46,11 @@ pub(super) fn pass(draft: &mut Draft<'_>) -> Option<Timestamp> {
         .collect();
     let mut next_expiry: Option<Timestamp> = None;
     for volume in changing {
+        // Its copy may have been aborted along with an earlier volume.
+        let volume = (draft.state().volumes.get(&volume.spec.name).cloned()).unwrap_or(volume);
         match &volume.copy {
             None => release_former_node(draft, &volume),
-            Some(copy) if has_expired(copy, draft.now) => abort(draft, &volume),
+            Some(copy) if has_expired(copy, draft.now) => abort(draft, &copy.id),
             Some(copy) => {
                 stop_users(draft, &volume.spec.name);
                 next_expiry = Some(next_expiry.map_or(copy.expires, |at| at.min(copy.expires)));
@@ -279,9 +282,60 @@ fn release_former_node(draft: &mut Draft<'_>, volume: &Volume) {
     draft.push(Change::SetVolume(Arc::new(volume)));
 }
 
+/// Returns the volumes of a copy. They are finished or aborted together.
+pub(crate) fn members(state: &State, copy: &str) -> Vec<Arc<Volume>> {
+    let is_member = |volume: &&Arc<Volume>| volume.copy.as_ref().is_some_and(|it| it.id == copy);
+    state.volumes.values().filter(is_member).cloned().collect()
+}
+
+/// Groups the volumes that a backup must read at the same moment, because a container writes to
+/// several of them, such as a database and its write-ahead log.
+pub fn consistency_groups(state: &State, volumes: &[String]) -> Vec<Vec<String>> {
+    let mut groups: Vec<(Vec<String>, BTreeSet<ContainerId>)> = Vec::new();
+    for name in volumes {
+        let home = state
+            .volumes
+            .get(name)
+            .and_then(|volume| volume.node.as_ref());
+        let mut writers: BTreeSet<ContainerId> = (users(state, name).iter())
+            .filter(|task| home.is_some() && task.node.as_ref() == home)
+            .filter(|task| !only_reads(state, task, name))
+            .map(|task| task.container.clone())
+            .collect();
+        let mut names = vec![name.clone()];
+        let tied: Vec<_> =
+            (groups.extract_if(.., |(_, others)| !others.is_disjoint(&writers))).collect();
+        for (more_names, more_writers) in tied {
+            names.extend(more_names);
+            writers.extend(more_writers);
+        }
+        names.sort();
+        groups.push((names, writers));
+    }
+    groups.into_iter().map(|(names, _)| names).collect()
+}
+
+/// Returns whether a container is known to mount a volume read-only.
+fn only_reads(state: &State, task: &Task, volume: &str) -> bool {
+    spec_of(state, task).is_some_and(|spec| {
+        let mut mounts = (spec.container.mounts.iter())
+            .filter(|it| matches!(&it.source, MountSource::Volume { name, .. } if name == volume))
+            .peekable();
+        spec.container.volumes_from.is_empty()
+            && mounts.peek().is_some()
+            && mounts.all(|mount| mount.read_only)
+    })
+}
+
 /// Ends a copy that has failed, or a backup. An unfinished copy on another node is deleted, and so is a volume that was made
 /// for the copy.
-pub(crate) fn abort(draft: &mut Draft<'_>, volume: &Volume) {
+pub(crate) fn abort(draft: &mut Draft<'_>, copy: &str) {
+    for volume in members(draft.state(), copy) {
+        abort_member(draft, &volume);
+    }
+}
+
+fn abort_member(draft: &mut Draft<'_>, volume: &Volume) {
     let mut volume = volume.clone();
     let copy = volume.copy.take();
     volume.removing |= copy.as_ref().is_some_and(|copy| copy.makes_volume);

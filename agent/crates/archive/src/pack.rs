@@ -21,8 +21,7 @@ use tar::{EntryType, Header};
 use wharfie_sys::proc::descriptor_path;
 use wharfie_sys::xattrs::{CAPABILITY, belongs_to_volume, escape_name, if_supported};
 
-pub use self::journal::Appends;
-use self::journal::Journal;
+pub use self::journal::{Appends, Journal};
 use super::OwnerMap;
 use super::Root;
 use super::create::Child;
@@ -65,7 +64,7 @@ enum Attributes {
     All,
 }
 
-struct Packer<W: Write> {
+struct Packer<'a, W: Write> {
     out: io::BufWriter<W>,
     mounts: MountContents,
     attributes: Attributes,
@@ -76,7 +75,7 @@ struct Packer<W: Write> {
     ids: Option<OwnerMap>,
     hard_links: HardLinks,
     /// Present if programs may modify the files concurrently.
-    journal: Option<Journal>,
+    journal: Option<&'a mut Journal>,
 }
 
 /// Two blocks of zeros end an archive.
@@ -130,20 +129,22 @@ pub fn pack_exactly(root: &Root, name: &str, output: impl Write) -> io::Result<(
 }
 
 /// Like [`pack_exactly`], but while programs may be running. Fails if they change a file that is
-/// already in the archive.
+/// already in the archive. The journal can repeat that check later.
 pub fn pack_while_in_use(
     root: &Root,
     name: &str,
     appends: Appends,
     output: impl Write,
-) -> io::Result<()> {
-    pack_root(root, name, Some(Journal::new(name, appends)?), output)
+) -> io::Result<Journal> {
+    let mut journal = Journal::new(name, appends)?;
+    pack_root(root, name, Some(&mut journal), output)?;
+    Ok(journal)
 }
 
 fn pack_root(
     root: &Root,
     name: &str,
-    journal: Option<Journal>,
+    journal: Option<&mut Journal>,
     output: impl Write,
 ) -> io::Result<()> {
     let directory = root.open(Path::new("/"), OFlag::O_PATH)?;
@@ -164,7 +165,7 @@ fn pack_root(
     packer.out.flush()
 }
 
-impl<W: Write> Packer<W> {
+impl<W: Write> Packer<'_, W> {
     /// Packs a file, or a directory with its contents. `file` was opened with `O_PATH`.
     fn pack_entry(&mut self, file: &OwnedFd, name: &[u8], depth: usize) -> io::Result<()> {
         let stat = fstat(file)?;

@@ -15,7 +15,7 @@ use crate::control_plane::command::{Command, CopyStep, DeployOptions, Start};
 use crate::control_plane::tests::world::stack;
 use crate::reconcile::slot;
 use crate::reconcile::volume_copies::{
-    COPY_LEASE, cut_off_borrower, delays_copy, left_behind, users,
+    COPY_LEASE, consistency_groups, cut_off_borrower, delays_copy, left_behind, users,
 };
 use crate::state::Change;
 
@@ -417,5 +417,54 @@ fn a_dependency_on_a_drained_node_does_not_keep_a_container_down_after_a_backup(
         step(&mut fleet, CopyStep::Begin { to: None }).unwrap();
         step(&mut fleet, CopyStep::Abort).unwrap();
         assert_eq!(fleet.serving("web"), "1:w1", "{data}");
+    }
+}
+
+#[test]
+fn volumes_are_grouped_through_the_containers_that_write_to_them() {
+    let mut fleet = Fleet::new("n1");
+    let file = "one v1 volume a volume d\ntwo v1 volume b volume d\nreader v1 volume a volume c";
+    let (mut stack, options) = (stack("shop", file), DeployOptions::default());
+    let reader = stack.services.get_mut("reader").unwrap();
+    Arc::make_mut(&mut reader.container).mounts[0].read_only = true;
+    fleet.command(Command::Deploy { stack, options }).unwrap();
+    fleet.settle();
+    let names = Vec::from_iter(fleet.state.volumes.keys().cloned());
+    let groups = consistency_groups(&fleet.state, &names);
+    assert_eq!(groups, [vec!["shop_c"], vec!["shop_a", "shop_b", "shop_d"]]);
+}
+
+#[test]
+fn the_volumes_of_a_copy_are_renewed_and_ended_together() {
+    for (last, has_moved) in [
+        (CopyStep::Finish, true),
+        (CopyStep::Abort, false),
+        (CopyStep::Renew, false),
+    ] {
+        let mut fleet = Fleet::new("n1\nn2");
+        fleet.up("db v1 volume data volume wal");
+        for volume in [VOLUME, "shop_wal"] {
+            let step = CopyStep::Begin {
+                to: Some(NodeId::new("n2")),
+            };
+            let (volume, copy) = (volume.into(), "c1".into());
+            fleet
+                .command(Command::CopyVolume { volume, copy, step })
+                .unwrap();
+        }
+        for next in [CopyStep::Renew, CopyStep::Renew, last] {
+            fleet.wait(COPY_LEASE.as_secs() - 1);
+            step(&mut fleet, next).unwrap();
+        }
+        fleet.run(600);
+        let node = Some(NodeId::new(if has_moved { "n2" } else { "n1" }));
+        assert_eq!(node_of_db(&fleet), node);
+        assert!(
+            fleet
+                .state
+                .volumes
+                .values()
+                .all(|volume| volume.node == node)
+        );
     }
 }

@@ -20,7 +20,7 @@ pub struct NodeActivity {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ReadRequest {
-    /// The name of the volume's root in the archive.
+    /// The name of the volume's root in the archive. Further volumes, after commas in the path, get `volumes/NAME`.
     pub root: String,
     /// Containers that are paused while the data is read.
     pub pause: Vec<ContainerId>,

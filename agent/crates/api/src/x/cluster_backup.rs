@@ -1,6 +1,7 @@
 //! `/x/cluster/backup` and `restore`: the whole cluster as one archive, in the backup [`format`](mod@format).
 //!
-//! The state is a point-in-time snapshot. Each volume is then copied in turn, with its containers quiesced.
+//! The state is a point-in-time snapshot. The volumes are then copied in turn, with their containers
+//! quiesced. Volumes that one container writes to are copied together.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -132,9 +133,9 @@ pub(crate) async fn write(
     archive.write(&manifest).await?;
     let state = format::entry(format::STATE, &to_json(&*state)?, now);
     archive.write(&state).await?;
-    for name in &volumes {
-        let root = format::volume_root(name);
-        let mut chunks = volumes::open(context, name, &root, Quiescence::Hooks).await?;
+    for names in volume_copies::consistency_groups(&context.state(), &volumes) {
+        let root = format::volume_root(names.first().map_or("", String::as_str));
+        let mut chunks = volumes::open(context, &names, &root, Quiescence::Hooks).await?;
         while let Some(chunk) = chunks.next().await {
             let chunk = chunk.map_err(|error| EngineError::internal(&error))?;
             archive.write(&chunk).await?;

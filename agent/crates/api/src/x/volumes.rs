@@ -13,7 +13,7 @@ mod host;
 mod lease;
 mod users;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -29,9 +29,9 @@ use wharfie_api_types::x::volume::{AdoptRequest, DiscardRequest, MoveRequest};
 use wharfie_archive::pack::ARCHIVE_END;
 use wharfie_model::data::Contents;
 use wharfie_model::data::Data;
-use wharfie_model::id::NodeId;
+use wharfie_model::id::{ContainerId, NodeId};
 use wharfie_model::node::NodeStatus;
-use wharfie_model::task::TaskState;
+use wharfie_model::task::{Task, TaskState};
 use wharfie_model::volume::Volume;
 use wharfie_sys::body::Body;
 use wharfie_sys::error_chain::ErrorChain;
@@ -75,7 +75,7 @@ pub(super) async fn back_up(
         Quiescence::Hooks
     };
     check_single_copy(&context.state(), name)?;
-    let chunks = open(context, name, ".", quiescence).await?;
+    let chunks = open(context, &[name.to_owned()], ".", quiescence).await?;
     Ok(Archive(response::archive(request, with_end(chunks))))
 }
 
@@ -106,64 +106,86 @@ fn with_end(chunks: Chunks) -> Chunks {
     chunks.chain(end).boxed()
 }
 
-/// Opens a volume's data for a backup, as tar entries under `root` without the end-of-archive
-/// marker. When the stream ends, the containers are back in their previous state.
+/// Opens volumes on one node for a backup, as tar entries without the end-of-archive marker. They are
+/// all read while their containers are quiesced once. When the stream ends, the containers are back in
+/// their previous state. For `root`, see [`ReadRequest`].
 pub(super) async fn open(
     context: &Arc<Context>,
-    name: &str,
+    names: &[String],
     root: &str,
     quiescence: Quiescence,
 ) -> Result<Chunks, EngineError> {
     let state = context.state();
+    let homes = names.iter().map(|name| home(&state, name));
+    let mut homes: BTreeSet<&NodeId> = homes.collect::<Result<_, _>>()?;
+    let (Some(node), true) = (homes.pop_first(), homes.is_empty()) else {
+        let text = "a volume was moved during the backup: try again";
+        return Err(EngineError::Conflict(text.to_owned()));
+    };
+    let users = VolumeUsers::of(context, names).await;
+    let (mut hooks, mut paused, mut stopped) = (BTreeMap::new(), Vec::new(), Vec::new());
+    for name in names {
+        let running = running_users(&state, name, node);
+        // Commands cannot run in a paused container.
+        let own_hooks: Vec<ContainerHooks> = (running.iter())
+            .filter(|task| quiescence == Quiescence::Hooks && !users.is_paused(&task.container))
+            .filter_map(|task| hooks_of(&state, task))
+            .collect();
+        if quiescence == Quiescence::Paused
+            || users.are_paused()
+            || own_hooks.is_empty() && volume_copies::would_interrupt_job(&state, name)
+        {
+            paused.push(name.clone());
+        } else if own_hooks.is_empty() {
+            stopped.push(name.clone());
+        }
+        hooks.extend(own_hooks.into_iter().map(|it| (it.container.clone(), it)));
+    }
+    let mut lease = None;
+    if let Some((first, others)) = stopped.split_first() {
+        users.check_restartable(&state, first, node)?;
+        lease = Some(CopyLease::begin(context, first, others, None).await?);
+    }
+    // A lease does not stop jobs.
+    let state = context.state();
+    let pause: BTreeSet<ContainerId> = (paused.iter().chain(&stopped))
+        .flat_map(|name| running_users(&state, name, node))
+        .map(|task| task.container.clone())
+        .collect();
+    let request = ReadRequest {
+        root: root.to_owned(),
+        pause: pause.into_iter().collect(),
+        hooks: hooks.into_values().collect(),
+    };
+    let chunks = read_from(context, node, &names.join(","), request).await?;
+    Ok(match lease {
+        Some(lease) => lease.until_end_of(chunks, users),
+        None => chunks,
+    })
+}
+
+/// Returns the node that has a volume's data.
+fn home<'a>(state: &'a State, name: &str) -> Result<&'a NodeId, EngineError> {
     let Some(volume) = state.volumes.get(name) else {
         return Err(EngineError::NoSuchVolume(name.to_owned()));
     };
-    let Some(node) = &volume.node else {
-        return Err(no_data(volume));
-    };
-    let users = VolumeUsers::of(context, &[name.to_owned()]).await;
-    let tasks = volume_copies::users(&state, name);
-    let running = tasks
-        .iter()
-        .filter(|task| task.status.state == TaskState::Running && task.node.as_ref() == Some(node));
-    let mut request = ReadRequest {
-        root: root.to_owned(),
-        ..ReadRequest::default()
-    };
-    if quiescence == Quiescence::Hooks {
-        // Commands cannot run in a paused container.
-        let awake = running
-            .clone()
-            .filter(|task| !users.is_paused(&task.container));
-        let hooks = awake.filter_map(|task| {
-            let service = state.service_of(task)?;
-            Some(ContainerHooks {
-                service: service.to_string(),
-                container: task.container.clone(),
-                hooks: service.spec.policy.backup.clone()?,
-            })
-        });
-        request.hooks = hooks.collect();
-    }
-    let must_pause = quiescence == Quiescence::Paused
-        || users.are_paused()
-        || request.hooks.is_empty() && volume_copies::would_interrupt_job(&state, name);
-    if must_pause {
-        request.pause = running.map(|task| task.container.clone()).collect();
-    }
-    if must_pause || !request.hooks.is_empty() {
-        return read_from(context, node, name, request).await;
-    }
-    users.check_restartable(&state, name, node)?;
-    let lease = CopyLease::begin(context, name, None).await?;
-    let state = context.state();
-    let tasks = volume_copies::users(&state, name).into_iter();
-    let unstopped = tasks.filter(|task| {
-        volume_copies::must_finish(&state, task) && task.node.as_ref() == Some(node)
-    });
-    request.pause = unstopped.map(|task| task.container.clone()).collect();
-    let chunks = read_from(context, node, name, request).await?;
-    Ok(lease.until_end_of(chunks, users))
+    volume.node.as_ref().ok_or_else(|| no_data(volume))
+}
+
+fn running_users(state: &State, volume: &str, node: &NodeId) -> Vec<Arc<Task>> {
+    let mut tasks = volume_copies::users(state, volume);
+    tasks
+        .retain(|task| task.status.state == TaskState::Running && task.node.as_ref() == Some(node));
+    tasks
+}
+
+fn hooks_of(state: &State, task: &Task) -> Option<ContainerHooks> {
+    let service = state.service_of(task)?;
+    Some(ContainerHooks {
+        service: service.to_string(),
+        container: task.container.clone(),
+        hooks: service.spec.policy.backup.clone()?,
+    })
 }
 
 /// `PUT /x/volumes/{name}/archive`
@@ -184,7 +206,7 @@ pub(super) async fn restore(
     wait_for_cleanup(context, name, node).await;
     let users = VolumeUsers::of(context, &[name.to_owned()]).await;
     users.check_restartable(&state, name, node)?;
-    let lease = CopyLease::begin(context, name, Some(node.clone())).await?;
+    let lease = CopyLease::begin(context, name, &[], Some(node.clone())).await?;
     let chunks = request.take_body().into_data_stream().boxed();
     let restored = match write_to(context, node, name, lease.watch(chunks)).await {
         Ok(()) => lease.finish().await,
@@ -240,7 +262,7 @@ pub(super) async fn relocate(
                 hint: Some("Run `wharfie down`, move the volume, and run `wharfie up`.".to_owned()),
             });
         }
-        // The copy checks this too, but earlier volumes would have moved by then.
+        // The copy checks this too, but the containers of earlier volumes would have stopped by then.
         let obstacle = volume_copies::move_obstacle(&state, name, &node);
         if let Some(reason) = obstacle.filter(|_| volume.node.as_ref() != Some(&node)) {
             let text = format!("cannot move volume {name} to node {wanted}: {reason}");
@@ -277,26 +299,61 @@ pub(super) async fn relocate(
         });
     }
     let users = VolumeUsers::of_move(context, &volumes, &node).await;
-    for volume in &volumes {
-        move_volume(context, volume, &node).await?;
-    }
+    move_volumes(context, &volumes, &node).await?;
     users.resume(context).await;
     Ok(Empty)
 }
 
-async fn move_volume(context: &Arc<Context>, name: &str, to: &NodeId) -> Result<(), EngineError> {
+/// Moves all of the volumes or none: a container cannot run while its volumes are on different nodes.
+async fn move_volumes(
+    context: &Arc<Context>,
+    names: &[String],
+    to: &NodeId,
+) -> Result<(), EngineError> {
     let state = context.state();
-    let Some(volume) = state.volumes.get(name) else {
-        return Err(EngineError::NoSuchVolume(name.to_owned()));
-    };
-    let from = match &volume.node {
-        Some(node) if node == to => return Ok(()),
-        Some(node) => node,
-        None => return Err(no_data(volume)),
+    let mut moving = Vec::new();
+    for name in names {
+        if home(&state, name)? != to && !moving.contains(name) {
+            moving.push(name.clone());
+        }
+    }
+    let Some((first, others)) = moving.split_first() else {
+        return Ok(());
     };
     super::deploy::wait_for_restored_workers(context).await?;
-    wait_for_cleanup(context, name, to).await;
-    let lease = CopyLease::begin(context, name, Some(to.clone())).await?;
+    for name in &moving {
+        wait_for_cleanup(context, name, to).await;
+    }
+    let lease = CopyLease::begin(context, first, others, Some(to.clone())).await?;
+    for name in &moving {
+        transfer(context, &lease, name, to).await?;
+    }
+    lease.finish().await?;
+    // A leader of an earlier release finishes only the first volume.
+    let state = context.state();
+    match others
+        .iter()
+        .find(|name| home(&state, name).ok() != Some(to))
+    {
+        Some(name) => Err(EngineError::Conflict(format!(
+            "volume {first} has moved, but {name} has not: run the command again in a minute"
+        ))),
+        None => Ok(()),
+    }
+}
+
+async fn transfer(
+    context: &Arc<Context>,
+    lease: &CopyLease,
+    name: &str,
+    to: &NodeId,
+) -> Result<(), EngineError> {
+    let state = context.state();
+    let from = home(&state, name)?;
+    // Another command may have moved it before the lease began.
+    if from == to {
+        return Ok(());
+    }
     let request = ReadRequest {
         root: ".".to_owned(),
         ..ReadRequest::default()
@@ -312,8 +369,7 @@ async fn move_volume(context: &Arc<Context>, name: &str, to: &NodeId) -> Result<
         let text = format!("cannot read volume {name} on node {from}, where it stays: {error}");
         return Err(EngineError::Unavailable(text));
     }
-    written?;
-    lease.finish().await
+    written
 }
 
 /// `POST /x/volumes/adopt`

@@ -38,7 +38,7 @@ pub enum Appends {
 }
 
 /// The packed entries.
-pub(super) struct Journal {
+pub struct Journal {
     appends: Appends,
     /// The length of the root's name in the archive.
     prefix_len: usize,
@@ -81,7 +81,7 @@ impl Journal {
     /// # Errors
     ///
     /// Reports the first entry that has changed.
-    pub(super) fn verify(&self, root: &Root) -> io::Result<()> {
+    pub fn verify(&self, root: &Root) -> io::Result<()> {
         for entry in &self.entries {
             let file = match root.open(&entry.path, OFlag::O_PATH | OFlag::O_NOFOLLOW) {
                 Err(Errno::ENOENT | Errno::ENOTDIR) => return Err(changed(&entry.path)),
@@ -215,7 +215,8 @@ mod tests {
             fs::write(path.join(name), vec![b'x'; size]).unwrap();
         }
         let root = Root::of_host(path).unwrap();
-        let packed = pack_while_in_use(&root, ".", appends, Interfering(Some((path, line))));
+        let packed =
+            pack_while_in_use(&root, ".", appends, Interfering(Some((path, line)))).map(drop);
         let error = packed.err().map(|error| error.to_string());
         let named = error
             .as_deref()

@@ -12,6 +12,7 @@
 //! process dies, the next one finishes the work ([`resume_paused`]).
 
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -49,14 +50,22 @@ const RESUME_TIMEOUT: Duration = Duration::from_secs(60);
 /// A stream of volume data.
 pub(super) type Chunks = BoxStream<'static, std::io::Result<Bytes>>;
 
-/// Reads a volume as tar entries, without the end-of-archive marker.
+/// Reads volumes as tar entries, without the end-of-archive marker. `name` separates them with commas,
+/// which a node of an earlier release rejects. It would silently ignore a new field of the request.
 pub(super) async fn read(
     context: &Arc<Context>,
     name: &str,
     request: ReadRequest,
 ) -> Result<Chunks, EngineError> {
-    let directory = context.volumes.attach(name, None).await?;
-    let root = request.root.clone();
+    let mut sources = Vec::new();
+    for name in name.split(',') {
+        let root = if sources.is_empty() {
+            request.root.clone()
+        } else {
+            format::volume_root(name)
+        };
+        sources.push((context.volumes.attach(name, None).await?, root));
+    }
     let appends = if request.hooks.is_empty() {
         Appends::Refused
     } else {
@@ -69,15 +78,7 @@ pub(super) async fn read(
     let (chunk_tx, chunk_rx) = mpsc::channel::<io::Result<Bytes>>(CHUNK_QUEUE_LEN);
     let name = name.to_owned();
     tasks::spawn(async move {
-        let output = ChannelWriter(chunk_tx.clone());
-        let packed = with_host_directory(directory, move |files| {
-            pack_while_in_use(files, &root, appends, output)
-        });
-        let mut error = match packed.await {
-            Ok(Ok(())) => None,
-            Ok(Err(error)) => Some(error),
-            Err(error) => Some(io::Error::other(error)),
-        };
+        let mut error = pack(sources, appends, &chunk_tx).await.err();
         // A resumed container is the better explanation of a changed file.
         error = quiet.check_still_paused().err().or(error);
         if let Some(resumed) = quiet.end()
@@ -92,6 +93,29 @@ pub(super) async fn read(
         }
     });
     Ok(ReceiverStream::new(chunk_rx).boxed())
+}
+
+/// Packs directories under their names. Fails if one of them has changed before the last is complete.
+async fn pack(
+    sources: Vec<(PathBuf, String)>,
+    appends: Appends,
+    chunk_tx: &mpsc::Sender<io::Result<Bytes>>,
+) -> io::Result<()> {
+    let mut journals = Vec::new();
+    for (directory, root) in sources {
+        let output = ChannelWriter(chunk_tx.clone());
+        let packed = with_host_directory(directory.clone(), move |files| {
+            pack_while_in_use(files, &root, appends, output)
+        });
+        journals.push((directory, packed.await.map_err(io::Error::other)??));
+    }
+    // The last one has just been verified.
+    journals.pop();
+    for (directory, journal) in journals {
+        let verified = with_host_directory(directory, move |files| journal.verify(files));
+        verified.await.map_err(io::Error::other)??;
+    }
+    Ok(())
 }
 
 /// Replaces a volume's data. The volume keeps its old data until the whole archive is on disk.

@@ -1,4 +1,4 @@
-//! A lease to copy a volume's data while its containers are stopped.
+//! A lease to copy the data of one or more volumes while their containers are stopped.
 //!
 //! ```text
 //! begin ─► renewed every 10 s ─► finish: the volume is where the data is now
@@ -48,7 +48,9 @@ static PROCESS: LazyLock<String> = LazyLock::new(random_id);
 
 pub(super) struct CopyLease {
     context: Arc<Context>,
+    /// The first volume. The others are renewed, finished and aborted along with it.
     volume: String,
+    others: Vec<String>,
     copy: String,
     renewal: AbortHandle,
     /// Cancelled when the copy has failed.
@@ -63,6 +65,7 @@ impl CopyLease {
     pub(super) async fn begin(
         context: &Arc<Context>,
         volume: &str,
+        others: &[String],
         to: Option<NodeId>,
     ) -> Result<Self, EngineError> {
         let copy = format!("{}/{}/{}", context.node, *PROCESS, random_id());
@@ -85,6 +88,7 @@ impl CopyLease {
         let lease = Self {
             context: context.clone(),
             volume: volume.to_owned(),
+            others: others.to_vec(),
             copy,
             renewal: renewal.abort_handle(),
             lost,
@@ -94,15 +98,19 @@ impl CopyLease {
         // The request may be cancelled while the command is under way. The lease must outlive the command, so that its
         // abort comes afterwards.
         let beginning = tasks::spawn(async move {
-            let begin = lease.command(CopyStep::Begin { to });
-            let answer = lease.context.manager.command(begin).await;
-            answer.map(|answer| (lease, answer.revision))
+            let mut revision = 0;
+            for volume in lease.volumes() {
+                let begin = lease.command_for(volume, CopyStep::Begin { to: to.clone() });
+                revision = lease.context.manager.command(begin).await?.revision;
+            }
+            Ok::<_, CommandError>((lease, revision))
         });
         let (lease, revision) = beginning
             .await
             .map_err(|error| EngineError::internal(&error))??;
         let has_stopped = wait_for_state(context, |state| {
-            (state.version >= revision).then(|| readiness(state, volume, &lease.copy))?
+            let each = (lease.volumes()).map(|volume| readiness(state, volume, &lease.copy));
+            (state.version >= revision).then(|| each.collect::<Option<Result<(), _>>>())?
         });
         timeout(STOP_TIMEOUT, has_stopped).await.map_err(|_| {
             EngineError::Conflict(format!(
@@ -174,17 +182,29 @@ impl CopyLease {
         }
     }
 
-    /// Ends a copy whose data is complete on its node.
+    /// Ends a copy whose data is complete on its node, and waits until this manager's state reflects that.
     pub(super) async fn finish(mut self) -> Result<(), EngineError> {
         let finish = self.command(CopyStep::Finish);
-        self.context.manager.command(finish).await?;
+        let revision = self.context.manager.command(finish).await?.revision;
         self.is_finished = true;
+        wait_for_state(&self.context, |state| {
+            (state.version >= revision).then_some(())
+        })
+        .await?;
         Ok(())
     }
 
+    fn volumes(&self) -> impl Iterator<Item = &String> {
+        std::iter::once(&self.volume).chain(&self.others)
+    }
+
     fn command(&self, step: CopyStep) -> Command {
+        self.command_for(&self.volume, step)
+    }
+
+    fn command_for(&self, volume: &str, step: CopyStep) -> Command {
         Command::CopyVolume {
-            volume: self.volume.clone(),
+            volume: volume.to_owned(),
             copy: self.copy.clone(),
             step,
         }
