@@ -1,4 +1,6 @@
 //! Removes unused containers, networks, volumes and images.
+//!
+//! As in Swarm, a prune deletes no data on other nodes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,6 +13,7 @@ use wharfie_api_types::docker::usage::{
 use wharfie_api_types::x::container::FreezerState;
 use wharfie_api_types::x::event::EventType;
 use wharfie_image::{ContainerUse, ImageId, Prune};
+use wharfie_model::id::NodeId;
 use wharfie_model::network::Network;
 use wharfie_model::task::DesiredState;
 use wharfie_model::time::Timestamp;
@@ -77,7 +80,7 @@ pub(crate) async fn preview(
 ) -> ApiResult<Json<Vec<String>>> {
     let state = context.state();
     let names: Vec<String> = match kind {
-        "containers" => (unused_containers(&state, request)?.iter())
+        "containers" => (unused_containers(&state, &context.node, request)?.iter())
             .map(|container| container.task.name.clone())
             .collect(),
         "networks" => (unused_networks(&state, request)?.iter())
@@ -108,6 +111,7 @@ pub(crate) async fn preview(
 
 fn unused_containers(
     state: &State,
+    own: &NodeId,
     request: &ApiRequest,
 ) -> Result<Vec<ContainerRef>, EngineError> {
     let filters = Filters::read(&request.params, &["label", "label!", "until"])?;
@@ -116,6 +120,7 @@ fn unused_containers(
     unused.retain(|container| {
         // A service would immediately replace its removed containers.
         container.service.is_standalone()
+            && container.task.node.as_ref().is_none_or(|node| node == own)
             && is_stopped(state, container)
             && container.task.container_created_at < until
             && filters.match_labels(&inspect::labels(state, container, None))
@@ -126,7 +131,7 @@ fn unused_containers(
 /// `POST /containers/prune`
 pub(crate) async fn containers(context: &Context, request: &ApiRequest) -> ApiResult {
     let state = context.state();
-    let unused = unused_containers(&state, request)?;
+    let unused = unused_containers(&state, &context.node, request)?;
     let details = container_details::of_all(context, &state, &unused, Sizes::Counted).await;
     let (mut deleted, mut reclaimed) = (Vec::new(), 0);
     for container in unused {
@@ -188,8 +193,15 @@ async fn unused_volumes(
         .any(|all| matches!(all.as_str(), "1" | "true"));
     let state = context.state();
     let mut rows = vol::all(context, &state).await?;
+    let is_local = |name: &String| {
+        state.volumes.get(name).is_none_or(|volume| {
+            let mut nodes = volume.nodes().chain(&volume.former_nodes);
+            nodes.all(|node| *node == context.node)
+        })
+    };
     rows.retain(|name, row| {
         (row.is_anonymous() || include_named)
+            && is_local(name)
             && !vol::is_used(&state, name)
             && filters.match_labels(&row.spec.labels)
     });
