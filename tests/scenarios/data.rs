@@ -780,6 +780,45 @@ fn a_move_does_not_overwrite_data_that_it_did_not_put_there() {
 }
 
 #[test]
+fn a_prune_deletes_no_data_on_other_nodes() {
+    let cluster = Cluster::of(2, 0);
+    let (first, second) = (cluster.host(0), cluster.host(1));
+    second
+        .wharfie("container run --name old -v solo:/data busybox:1.35 touch /data/file")
+        .succeeds();
+    first.wharfie("container prune -f").succeeds();
+    second.wharfie("container rm old").succeeds();
+    first
+        .wharfie("volume prune -af")
+        .succeeds()
+        .never_says("solo");
+    assert!(second.path("data/volumes/solo/_data/file").exists());
+    second.wharfie("volume prune -af").succeeds().says("solo");
+}
+
+#[test]
+fn down_names_the_nodes_that_have_not_removed_their_containers() {
+    let mut cluster = Cluster::of(1, 1);
+    cluster
+        .host(0)
+        .wharfie("node update --availability drain node0")
+        .succeeds();
+    let file = format!("services: {{db: {{image: busybox:1.35, {SLEEP}, volumes: [/data]}}}}");
+    cluster.host(0).compose("app", &file, "up -d").succeeds();
+    cluster.power_off(1);
+    cluster.within(secs(90), "the node is down", || {
+        let shown = cluster
+            .host(0)
+            .wharfie("node ls --format {{.Status}}")
+            .stdout;
+        shown.contains("Down").then_some(()).ok_or(shown)
+    });
+    let ran = cluster.host(0).wharfie("-p app down -v").succeeds();
+    ran.says("node1 is not responding")
+        .says("anonymous volumes are kept");
+}
+
+#[test]
 fn a_copy_warns_about_the_containers_that_it_has_killed() {
     let cluster = Cluster::of(1, 1);
     let host = cluster.host(0);

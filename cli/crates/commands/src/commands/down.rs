@@ -187,6 +187,9 @@ impl Args {
             .await?;
         let mut progress = report.progress;
         warn_of_kept_networks(&after);
+        if after.has_down_nodes {
+            self.warn_of_silent_nodes(&before);
+        }
         remove_resources(&client, Kind::Network, &own_networks, &mut progress).await;
         if let Some(volumes) = &own_volumes {
             remove_resources(&client, Kind::Volume, volumes, &mut progress).await;
@@ -196,6 +199,26 @@ impl Args {
                 .await;
         }
         Ok(ExitCode::SUCCESS)
+    }
+
+    /// Warns about the containers that were given up without their node's confirmation.
+    fn warn_of_silent_nodes(&self, before: &StackStatus) {
+        let nodes: BTreeSet<&String> = (before.services.iter())
+            .filter(|service| self.services.is_empty() || self.services.contains(&service.name))
+            .flat_map(|service| &service.containers)
+            .filter(|container| container.is_stale)
+            .filter_map(|container| container.node.as_ref())
+            .collect();
+        let volumes = if self.volumes {
+            ". Their anonymous volumes are kept; run `wharfie volume prune` there"
+        } else {
+            ""
+        };
+        for node in nodes {
+            output::note(format!(
+                "warning: node {node} is not responding, so its containers may keep running until it returns{volumes}"
+            ));
+        }
     }
 
     /// Returns the status once the node has carried out the request with this revision.
