@@ -286,13 +286,14 @@ fn add_unselected_resources(definition: &mut Stack, last: &Stack) {
 /// Returns the services whose update was still unfinished before a deployment that selects them but
 /// leaves them unchanged.
 fn unfinished(before: &State, stack: &str, entry: &HistoryEntry) -> Vec<String> {
-    let is_running_step = |service: &Service| {
+    let is_open_step = |service: &Service| {
         service.spec.pre_start_of.is_some()
-            && slot::last_tasks(before, service).any(|task| !task.status.state.is_terminal())
+            && slot::last_tasks(before, service)
+                .any(|task| task.status.state != TaskState::Complete)
     };
     let services = before.stack_services(stack);
     services
-        .filter(|service| !is_deployed(before, service) || is_running_step(service))
+        .filter(|service| !is_deployed(before, service) || is_open_step(service))
         .map(|service| service.spec.name.clone())
         .filter(|name| entry.selected.contains(name) && !entry.changed.contains(name))
         .collect()

@@ -76,9 +76,7 @@ pub(super) fn of(
             return RolloutOutcome::Succeeded { reason };
         }
     }
-    // Scaling to zero does not make a success of a failed update.
-    let is_untested = active.is_empty() && service.rollout.phase == RolloutPhase::Paused;
-    if is_stopped || is_untested || has_missing || tally.open > 0 {
+    if is_stopped || has_missing || tally.open > 0 {
         return RolloutOutcome::Pending {
             again_at: tally.again_at.filter(|at| *at > now),
         };
