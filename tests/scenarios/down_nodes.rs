@@ -70,7 +70,7 @@ fn a_global_service_keeps_its_anonymous_volumes_on_a_drained_node_and_holds_up_n
     let first = cluster.host(0);
     let file = |version: u32| {
         format!(
-            "services: {{g: {{image: busybox:1.35, {SLEEP}, environment: {{V: v{version}}}, volumes: [/data], deploy: {{mode: global}}}}}}"
+            "services: {{g: {{image: busybox:1.35, {SLEEP}, environment: {{V: v{version}}}, volumes: [/data], deploy: {{mode: global, update_config: {{monitor: 6s}}}}}}}}"
         )
     };
     let in_each = |command: &str| {
