@@ -63,7 +63,7 @@ pub(super) fn scale(
     let entry = HistoryEntry {
         by,
         cause: DeploymentCause::Up,
-        selected: names.to_vec(),
+        selected: services::with_steps(&before, stack, names),
         changed: Vec::new(),
     };
     history::record(draft, &before, stack, None, entry);

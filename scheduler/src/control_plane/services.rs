@@ -72,7 +72,7 @@ pub(super) fn remove_stack(
 }
 
 /// Returns the named services and their `pre_start` steps.
-fn with_steps(state: &State, stack: &str, names: &[String]) -> Vec<String> {
+pub(super) fn with_steps(state: &State, stack: &str, names: &[String]) -> Vec<String> {
     let specs = state.stack_services(stack).map(|service| &service.spec);
     let steps = specs.filter(|spec| names.iter().any(|name| pre_start::is_step_of(spec, name)));
     steps.map(|step| &step.name).chain(names).cloned().collect()

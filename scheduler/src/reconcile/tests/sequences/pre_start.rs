@@ -320,10 +320,14 @@ fn action() -> impl Strategy<Value = Action> {
 
 #[test]
 fn a_release_whose_step_has_failed_is_no_rollback_target() {
-    for pause in [Pause::Decisions(0), Pause::Seconds(60)] {
+    for (pause, scale) in [
+        (Pause::Decisions(0), Action::Scale(0)),
+        (Pause::Seconds(60), Action::Scale(0)),
+        (Pause::Seconds(60), Action::ScaleWithoutFile(0)),
+    ] {
         let actions = [
             (Action::Release(vec![Step::Fails], None), pause),
-            (Action::Scale(0), Pause::Seconds(60)),
+            (scale, Pause::Seconds(60)),
             (Action::Release(Vec::new(), None), Pause::Seconds(60)),
             (Action::RollBackStack, Pause::Seconds(60)),
         ];
