@@ -11,7 +11,7 @@ use std::time::Duration;
 use crate::history::{Container, Expectation, Plan, Restore};
 use crate::observe;
 use crate::schedule::{Action, Backup, HOSTS, MANAGERS};
-use crate::stack::{Definition, Service, Stack, VOLUME};
+use crate::stack::{Definition, Service, Stack, VOLUME, WAL_VOLUME};
 use crate::world::World;
 
 /// Performs an action. Returns what `plan` predicted, if the action asks it.
@@ -118,7 +118,8 @@ fn drain(world: &World, host: usize) {
 }
 
 fn move_volume(world: &World, host: usize) {
-    let moved = world.command(world.home, &format!("volume move {VOLUME} node{host}"));
+    let line = format!("volume move {VOLUME} {WAL_VOLUME} node{host}");
+    let moved = world.command(world.home, &line);
     world.intent.lock().volume_host = moved.has_succeeded().then_some(host);
 }
 

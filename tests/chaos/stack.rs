@@ -14,6 +14,8 @@ pub(crate) const IMAGE: &str = "app:1";
 pub(crate) const IMAGE_WITH_VOLUME: &str = "app-with-volume:1";
 /// The volume of [`Service::Named`].
 pub(crate) const VOLUME: &str = "app_named";
+/// Its second volume, which has every write too. It moves with [`VOLUME`], but is never restored.
+pub(crate) const WAL_VOLUME: &str = "app_wal";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Service {
@@ -21,7 +23,7 @@ pub(crate) enum Service {
     Web,
     /// Global. It passes each request on to `web`, by name.
     Edge,
-    /// A store on a named volume.
+    /// A store on two named volumes.
     Named,
     /// A store on an anonymous volume.
     Anonymous,
@@ -172,7 +174,7 @@ impl Stack {
             }
         }
         let device = format!("{{type: none, o: bind, device: {directory}/device}}");
-        file + &format!("volumes:\n  named:\n  device: {{driver_opts: {device}}}\n")
+        file + &format!("volumes:\n  named:\n  wal:\n  device: {{driver_opts: {device}}}\n")
     }
 
     fn attributes(&self, definition: &Definition) -> Vec<String> {
@@ -213,7 +215,11 @@ impl Stack {
             format!("deploy: {{{}}}", deploy.join(", ")),
             definition.attribute.to_owned(),
         ];
-        let volumes = |(mount, _)| format!("volumes: ['{mount}{}']", definition.mount_options);
+        let wal = match service {
+            Service::Named => ", 'wal:/wal'",
+            _ => "",
+        };
+        let volumes = |(mount, _)| format!("volumes: ['{mount}{}'{wal}]", definition.mount_options);
         lines.extend(service.mount().map(volumes));
         lines
     }
