@@ -159,6 +159,10 @@ pub struct ContainerStatus {
     /// the node's last report.
     #[serde(default)]
     pub is_stale: bool,
+    /// Whether this is a global service's container that stays stopped until its drained node is
+    /// active again. No command waits for it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_suspended: bool,
     /// Settings that its node cannot apply.
     #[serde(default)]
     pub warnings: Vec<String>,

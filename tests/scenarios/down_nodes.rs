@@ -68,9 +68,10 @@ fn a_global_service_is_updated_without_a_down_node_and_on_it_when_it_returns() {
 fn a_global_service_keeps_its_anonymous_volumes_on_a_drained_node_and_holds_up_no_command() {
     let cluster = Cluster::of(1, 1);
     let first = cluster.host(0);
+    // The hook makes each start take longer than a command waits for an unplaced container.
     let file = |version: u32| {
         format!(
-            "services: {{g: {{image: busybox:1.35, {SLEEP}, environment: {{V: v{version}}}, volumes: [/data], deploy: {{mode: global, update_config: {{monitor: 6s}}}}}}}}"
+            "services: {{g: {{image: busybox:1.35, {SLEEP}, environment: {{V: v{version}}}, volumes: [/data], post_start: [{{command: sleep 4}}], deploy: {{mode: global}}}}}}"
         )
     };
     let in_each = |command: &str| {

@@ -245,8 +245,15 @@ fn container_status(state: &State, service: &Service, task: &Task) -> ContainerS
         next_attempt: restart::pending_restart(state, task).map(|restart| restart.at),
         waits_for_node: unavailable_data(state, service, task),
         is_stale: state.is_status_stale(task),
+        is_suspended: is_suspended(state, service, task),
         warnings: task.status.warnings.to_vec(),
     }
+}
+
+fn is_suspended(state: &State, service: &Service, task: &Task) -> bool {
+    service.spec.mode == ServiceMode::Global
+        && task.status.state < TaskState::Assigned
+        && data::drained_node(state, task).is_some()
 }
 
 /// Returns the reason why a task is waiting for its node: the node is down, and the container could
@@ -383,9 +390,7 @@ fn leftovers(state: &State, service: &Service, wanted: &BTreeSet<u32>) -> PhaseA
         let is_live = !task.status.state.is_terminal();
         let can_wait =
             task.desired >= DesiredState::Shutdown || service.spec.mode == ServiceMode::Global;
-        let is_suspended = service.spec.mode == ServiceMode::Global
-            && task.status.state < TaskState::Assigned
-            && data::drained_node(state, task).is_some();
+        let is_suspended = is_suspended(state, service, task);
         let phase = if is_suspended || can_wait && is_on_down_node(state, task) {
             PhaseAndReason::SETTLED
         } else if is_live && task.version != service.version {

@@ -151,16 +151,10 @@ fn unplaced_timeout(stack: &StackStatus) -> Duration {
 /// unless it is empty.
 fn unplaced_services(stack: &StackStatus, scope: &[String]) -> Vec<String> {
     let is_unplaced = |service: &ServiceStatus| {
-        let is_updating = (service.rollout.as_ref()).is_some_and(|rollout| {
-            matches!(
-                rollout.phase,
-                RolloutPhase::Updating | RolloutPhase::RollingBack
-            )
-        });
         wanted_containers(service).any(|container| {
-            // An update skips the old container of a global service on a drained node.
-            let is_skipped = is_updating && !container.current && container.node.is_some();
-            container.is_unplaced() && service.phase == ServicePhase::Progressing && !is_skipped
+            container.is_unplaced()
+                && !container.is_suspended
+                && service.phase == ServicePhase::Progressing
                 || container.waits_for_node.is_some()
         }) || service
             .containers

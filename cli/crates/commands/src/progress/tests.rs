@@ -114,6 +114,7 @@ fn container(service: &str, shorthand: &str) -> ContainerStatus {
         fault: None,
         waits_for_node: None,
         is_stale: false,
+        is_suspended: false,
         start_error: None,
         unhealthy_reason: None,
         warnings: Vec::new(),
