@@ -16,7 +16,7 @@
 //! | [`control`] | the messages between the node and the process |
 //! | [`process`] | the process: its listening sockets, and its shutdown |
 //! | [`privileges`] | the privileges that the process drops before it accepts a connection |
-//! | [`server`] | client connections, on several threads |
+//! | [`server`], [`client_stream`] | client connections, on several threads |
 //! | [`table`] | which service a request belongs to (pure) |
 //! | [`proxy`], [`framing`], [`headers`], [`body`] | forwards a request, and retries it on a second container |
 //! | [`reply`] | the responses that the ingress sends itself |

@@ -7,7 +7,7 @@
 //! | a container closes the connection without responding | one retry if the method allows it, otherwise 502 |
 //! | the container responds before it has read the whole request | the client gets the response |
 //! | the client's body is malformed or stalls | 400, or 408 |
-//! | the response is truncated | the client's connection is closed |
+//! | the response is truncated | the client's connection is closed, or reset for HTTP/1.0 |
 //!
 //! Source: RFC 9110, section 9.2.2 (idempotent methods).
 

@@ -328,7 +328,7 @@ pub struct IngressPort {
     /// nodes. If empty, connections are refused.
     pub backends: Vec<IpAddr>,
     /// For UDP: the serving containers on other nodes, if `backends` are local. They keep their flows,
-    /// but get no new ones.
+    /// but the firewall gives them no new ones.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub other_backends: Vec<IpAddr>,
 }

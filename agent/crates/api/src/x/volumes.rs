@@ -119,8 +119,9 @@ pub(super) async fn open(
     let homes = names.iter().map(|name| home(&state, name));
     let mut homes: BTreeSet<&NodeId> = homes.collect::<Result<_, _>>()?;
     let (Some(node), true) = (homes.pop_first(), homes.is_empty()) else {
-        let text = "a volume was moved during the backup: try again";
-        return Err(EngineError::Conflict(text.to_owned()));
+        let names = names.join(", ");
+        let text = format!("one of the volumes {names} was moved during the backup: try again");
+        return Err(EngineError::Conflict(text));
     };
     let users = VolumeUsers::of(context, names).await;
     let (mut hooks, mut paused, mut stopped) = (BTreeMap::new(), Vec::new(), Vec::new());
