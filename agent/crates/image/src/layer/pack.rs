@@ -132,7 +132,7 @@ impl<'a, W: Write> Packer<'a, W> {
             }
             return self.directory(path, name);
         }
-        if self.hard_link(&metadata, name, None)? {
+        if self.hard_link(&metadata, name, || xattrs::of_path(path))? {
             return Ok(());
         }
         if kind.is_symlink() {
@@ -201,7 +201,7 @@ impl<'a, W: Write> Packer<'a, W> {
         &mut self,
         metadata: &Metadata,
         name: &Path,
-        file: Option<&File>,
+        attributes: impl FnOnce() -> io::Result<Xattrs>,
     ) -> io::Result<bool> {
         let Some(first) = self
             .links
@@ -212,7 +212,7 @@ impl<'a, W: Write> Packer<'a, W> {
         let mut header = header(metadata);
         header.set_entry_type(EntryType::Link);
         // Docker sets the owner again for each name, which clears the capabilities of the file.
-        let mut attributes = file.map(xattrs::of_file).transpose()?.unwrap_or_default();
+        let mut attributes = attributes()?;
         attributes.retain(|key, _| key == b"security.capability");
         if !attributes.is_empty() {
             self.extended_header(name, metadata, attributes, None)?;
@@ -224,7 +224,7 @@ impl<'a, W: Write> Packer<'a, W> {
 
     fn file(&mut self, file: File, name: &Path) -> io::Result<()> {
         let metadata = file.metadata()?;
-        if self.hard_link(&metadata, name, Some(&file))? {
+        if self.hard_link(&metadata, name, || xattrs::of_file(&file))? {
             return Ok(());
         }
         let (mut header, size) = (header(&metadata), metadata.len());
