@@ -40,6 +40,7 @@ mod examples;
 mod failover;
 mod flags;
 mod full_disks;
+mod global_volumes;
 mod hooks;
 mod host_shutdown;
 mod hosts;

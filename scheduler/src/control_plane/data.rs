@@ -105,21 +105,28 @@ fn adopt_volume(draft: &mut Draft<'_>, name: &str, node: &NodeId) -> Result<(), 
         let volume = name.to_owned();
         return Err(CommandError::UnknownVolume { volume });
     };
-    if volume.node.as_ref() == Some(node) {
+    let has_leftovers = !volume.also_on.is_empty() && !loss::is_per_node(state, name);
+    if volume.node.as_ref() == Some(node) && !has_leftovers {
         return Ok(());
     }
     if volume.removing || volume.copy.is_some() {
         return Err(not_adopted(name, "it is being removed or copied"));
     }
     // Any node can mount the device in the driver options.
-    if !volume.found_on.contains(node) && volume.spec.is_plain() {
+    let has_copy = volume.nodes().chain(&volume.found_on).any(|it| it == node);
+    if !has_copy && volume.spec.is_plain() {
         return Err(not_adopted(name, "the node has no unused copy of it"));
     }
     let is_running = |task: &Arc<Task>| {
         let node = task.node.as_ref().and_then(|node| state.nodes.get(node));
         slot::is_live(task) && node.is_some_and(|node| node.status != NodeStatus::Down)
     };
-    if volume_copies::users(state, name).iter().any(is_running) {
+    let keeps_its_data = |task: &Arc<Task>| {
+        task.node.as_ref() == Some(node)
+            || (state.service_of(task)).is_some_and(|service| service.is_on_each_node())
+    };
+    let users = volume_copies::users(state, name);
+    if (users.iter()).any(|task| is_running(task) && !keeps_its_data(task)) {
         return Err(not_adopted(
             name,
             "containers still use it; stop them first",

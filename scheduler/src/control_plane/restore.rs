@@ -127,7 +127,7 @@ pub fn restore(
         // The new host has no old copies.
         volume.forget_unused_copy(node);
         if volumes.contains(&name) {
-            volume.node = Some(node.clone());
+            volume.set_node(node);
             volume.is_created = true;
             // The containers of a service with a volume on each node keep theirs.
             volume.also_on.retain(|other| workers.contains(other));

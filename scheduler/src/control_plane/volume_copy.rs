@@ -171,8 +171,10 @@ fn obstacle(state: &State, volume: &Volume, to: Option<&NodeId>) -> Option<&'sta
             "its files belong on the device in its driver options. Copy or unpack them there, and run `wharfie volume adopt VOLUME NODE` if that is another node",
         );
     }
-    if !volume.also_on.is_empty() {
-        return Some("several nodes have their own data under this name");
+    if volume.has_several_copies() {
+        return Some(
+            "several nodes have their own data under this name; once no global service mounts it, select one with `wharfie volume adopt VOLUME NODE`",
+        );
     }
     if volume.obsolete_on.contains(to) {
         return Some("the node is still deleting an earlier copy");

@@ -10,6 +10,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use wharfie_model::container::{ContainerSpec, MountSource};
 use wharfie_model::content_template::{self};
 use wharfie_model::service::{Service, ServiceSpec};
 use wharfie_model::task::Task;
@@ -64,14 +65,30 @@ pub(super) fn bind(draft: &mut Draft<'_>, spec: &ServiceSpec, task: &Task) {
             // The node reports what is wrong with the name.
             (None, _) => continue,
         };
-        let is_new = volume.node.is_none()
-            || spec.mode.is_on_each_node() && !volume.nodes().any(|known| known == node);
-        if is_new {
-            let mut volume = Volume::clone(&volume);
-            volume.add_node(node);
-            draft.push(Change::SetVolume(Arc::new(volume)));
+        let mut bound = Volume::clone(&volume);
+        if spec.mode.is_on_each_node() {
+            bound.add_node(node);
+        } else if volume.node.as_ref().is_none_or(|home| home == node) {
+            bound.set_node(node);
+            bound.is_global_only = false;
+        }
+        if !only_reads(&named.container, name) {
+            bound.unwritten_on.remove(node);
+        }
+        if bound != *volume {
+            draft.push(Change::SetVolume(Arc::new(bound)));
         }
     }
+}
+
+/// Returns whether a container is known to mount a volume read-only.
+pub(super) fn only_reads(container: &ContainerSpec, volume: &str) -> bool {
+    let mut mounts = (container.mounts.iter())
+        .filter(|it| matches!(&it.source, MountSource::Volume { name, .. } if name == volume))
+        .peekable();
+    container.volumes_from.is_empty()
+        && mounts.peek().is_some()
+        && mounts.all(|mount| mount.read_only)
 }
 
 fn create(draft: &Draft<'_>, spec: &ServiceSpec, task: &Task, template: &VolumeSpec) -> Volume {

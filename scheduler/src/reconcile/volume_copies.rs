@@ -16,7 +16,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use wharfie_model::container::MountSource;
 use wharfie_model::data::Data;
 use wharfie_model::id::{ContainerId, NodeId};
 use wharfie_model::node::{Node, NodeState};
@@ -299,7 +298,10 @@ pub fn consistency_groups(state: &State, volumes: &[String]) -> Vec<Vec<String>>
             .and_then(|volume| volume.node.as_ref());
         let mut writers: BTreeSet<ContainerId> = (users(state, name).iter())
             .filter(|task| home.is_some() && task.node.as_ref() == home)
-            .filter(|task| !only_reads(state, task, name))
+            .filter(|task| {
+                !spec_of(state, task)
+                    .is_some_and(|spec| own_volumes::only_reads(&spec.container, name))
+            })
             .map(|task| task.container.clone())
             .collect();
         let mut names = vec![name.clone()];
@@ -313,18 +315,6 @@ pub fn consistency_groups(state: &State, volumes: &[String]) -> Vec<Vec<String>>
         groups.push((names, writers));
     }
     groups.into_iter().map(|(names, _)| names).collect()
-}
-
-/// Returns whether a container is known to mount a volume read-only.
-fn only_reads(state: &State, task: &Task, volume: &str) -> bool {
-    spec_of(state, task).is_some_and(|spec| {
-        let mut mounts = (spec.container.mounts.iter())
-            .filter(|it| matches!(&it.source, MountSource::Volume { name, .. } if name == volume))
-            .peekable();
-        spec.container.volumes_from.is_empty()
-            && mounts.peek().is_some()
-            && mounts.all(|mount| mount.read_only)
-    })
 }
 
 /// Ends a copy that has failed, or a backup. An unfinished copy on another node is deleted, and so is a volume that was made
@@ -360,7 +350,7 @@ pub(crate) fn finish(draft: &mut Draft<'_>, volume: &Volume) {
     volume.obsolete_on.extend(before);
     volume.moved_from = volume.node.take();
     volume.is_created = false;
-    volume.add_node(&node);
+    volume.set_node(&node);
     // Moving a container records its addresses in the volume, so the volume is stored first.
     draft.push(Change::SetVolume(Arc::new(volume)));
     // A container that was only created is created again on the new node.
@@ -423,13 +413,14 @@ pub(super) fn move_users(draft: &mut Draft<'_>, volume: &str, to: &NodeId) {
 
 /// Moves a service's container with its name and addresses. Anything that it has written outside of
 /// volumes stays behind, and is deleted there. A [standalone](data::standalone) container is not
-/// moved.
+/// moved, nor is a global service's.
 pub(super) fn move_container(draft: &mut Draft<'_>, container: &ContainerId, to: &NodeId) {
     let runs: Vec<Arc<Task>> = draft.state().container_tasks(container).cloned().collect();
     let Some((last, earlier)) = runs.split_last() else {
         return;
     };
-    if (draft.state().service_of(last)).is_some_and(|service| service.is_standalone()) {
+    if (draft.state().service_of(last)).is_some_and(|it| it.is_standalone() || it.is_on_each_node())
+    {
         return;
     }
     allocate::keep_addresses(draft, last);
@@ -454,7 +445,8 @@ pub(super) fn in_progress(state: &State) -> Vec<String> {
     copied.map(|volume| volume.spec.name.clone()).collect()
 }
 
-/// Returns the tasks of all containers that mount the volume.
+/// Returns the tasks of all containers that mount the volume, except for a
+/// [separate copy](has_separate_copy).
 pub fn users(state: &State, volume: &str) -> Vec<Arc<Task>> {
     let may_mount = |service: &&Arc<Service>| {
         let mut specs = service.versions.values().chain([&service.spec]);
@@ -476,7 +468,19 @@ pub fn users(state: &State, volume: &str) -> Vec<Arc<Task>> {
 /// volumes. The definitions tell what it mounts from its next start on, and its node tells what it
 /// has borrowed, even from a container that no longer exists.
 pub fn mounts(state: &State, task: &Task, volume: &str) -> bool {
-    borrows(state, task, volume) || mounts_within(state, task, volume, MAX_SHARING_DEPTH)
+    (borrows(state, task, volume) || mounts_within(state, task, volume, MAX_SHARING_DEPTH))
+        && !has_separate_copy(state, task, volume)
+}
+
+/// Returns whether this is a global service's container whose node has other data under the volume's
+/// name, and keeps that data.
+fn has_separate_copy(state: &State, task: &Task, volume: &str) -> bool {
+    let Some((volume, node)) = state.volumes.get(volume).zip(task.node.as_ref()) else {
+        return false;
+    };
+    volume.also_on.contains(node)
+        && volume.copy.as_ref().and_then(|copy| copy.to.as_ref()) != Some(node)
+        && (state.service_of(task)).is_some_and(|service| service.is_on_each_node())
 }
 
 /// Returns whether the container's node has reported that it has the volume through `volumes_from`.

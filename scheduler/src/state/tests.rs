@@ -20,6 +20,8 @@ fn batch(base: u64, name: &str) -> Batch {
         node: None,
         candidates: [].into(),
         also_on: BTreeSet::new(),
+        unwritten_on: BTreeSet::new(),
+        is_global_only: false,
         is_anonymous: false,
         is_created: false,
         lost_on: None,

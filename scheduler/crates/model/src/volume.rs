@@ -60,6 +60,12 @@ pub struct Volume {
     /// Other nodes with their own data under this name, for services with a container on each node.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub also_on: BTreeSet<NodeId>,
+    /// The subset of `also_on` where no container has ever had write access.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unwritten_on: BTreeSet<NodeId>,
+    /// Whether only global services have used it, so that `node` is no different from the others.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_global_only: bool,
     /// Set while the volume's data is being copied. Containers that use the volume are stopped
     /// meanwhile.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -122,6 +128,8 @@ impl Volume {
             node: None,
             candidates: BTreeSet::new(),
             also_on: BTreeSet::new(),
+            unwritten_on: BTreeSet::new(),
+            is_global_only: false,
             copy: None,
             moved_from: None,
             obsolete_on: BTreeSet::new(),
@@ -156,15 +164,33 @@ impl Volume {
         nodes.any(|known| known == node)
     }
 
-    /// Adds a node that gets its own data.
-    pub fn add_node(&mut self, node: &NodeId) {
+    /// Returns whether nodes other than `node` may have data of their own.
+    pub fn has_several_copies(&self) -> bool {
+        (self.also_on.iter()).any(|node| self.is_global_only || !self.unwritten_on.contains(node))
+    }
+
+    /// Makes a node's copy the volume's data.
+    pub fn set_node(&mut self, node: &NodeId) {
         self.forget_unused_copy(node);
+        self.also_on.remove(node);
+        self.unwritten_on.remove(node);
         self.candidates.clear();
         self.lost_on = None;
-        match &self.node {
-            None => self.node = Some(node.clone()),
-            Some(first) if first == node => {}
-            Some(_) => drop(self.also_on.insert(node.clone())),
+        self.node = Some(node.clone());
+    }
+
+    /// Adds a node on which a global service mounts the volume. Its copy never takes the place of
+    /// another service's lost data.
+    pub fn add_node(&mut self, node: &NodeId) {
+        if self.node.is_none() && (self.lost_on.is_none() || self.is_global_only) {
+            self.set_node(node);
+            self.is_global_only = true;
+        } else if !self.nodes().any(|known| known == node) {
+            if self.spec.is_plain() && !self.found_on.contains(node) {
+                self.unwritten_on.insert(node.clone());
+            }
+            self.forget_unused_copy(node);
+            self.also_on.insert(node.clone());
         }
     }
 
@@ -172,6 +198,14 @@ impl Volume {
     pub fn keep_former_copy(&mut self, node: NodeId) {
         self.found_on.insert(node.clone());
         self.former_nodes.insert(node);
+    }
+
+    /// Turns the copies that global services have left on other nodes into former copies.
+    pub fn give_up_other_copies(&mut self) {
+        self.unwritten_on.clear();
+        for node in std::mem::take(&mut self.also_on) {
+            self.keep_former_copy(node);
+        }
     }
 
     pub fn forget_unused_copy(&mut self, node: &NodeId) {
@@ -182,6 +216,7 @@ impl Volume {
     /// Forgets a node whose data is gone.
     pub fn remove_node(&mut self, node: &NodeId) {
         self.also_on.remove(node);
+        self.unwritten_on.remove(node);
         self.obsolete_on.remove(node);
         self.forget_unused_copy(node);
         if self.moved_from.as_ref() == Some(node) {

@@ -553,6 +553,8 @@ fn unbinds_and_reports_the_volumes_of_a_removed_node() {
             node: Some(NodeId::new("b")),
             candidates: [].into(),
             also_on: BTreeSet::new(),
+            unwritten_on: BTreeSet::new(),
+            is_global_only: false,
             is_anonymous: false,
             is_created: false,
             lost_on: None,

@@ -102,13 +102,17 @@ pub(crate) fn observe_paths(draft: &mut Draft<'_>, node: &NodeId, paths: &[Forme
 pub(crate) fn adopt(draft: &mut Draft<'_>, volume: &Volume, node: &NodeId) {
     let mut volume = volume.clone();
     let name = volume.spec.name.clone();
-    if let Some(former) = volume.node.take() {
-        volume.keep_former_copy(former);
+    let was_in_use = volume.nodes().any(|known| known == node);
+    volume.also_on.extend(volume.node.take());
+    volume.set_node(node);
+    if !loss::is_per_node(draft.state(), &name) {
+        volume.give_up_other_copies();
     }
-    volume.add_node(node);
     volume.is_created = volume.spec.is_plain();
     draft.push(Change::SetVolume(Arc::new(volume)));
-    unassign_users(draft, &name, |_, _| false);
+    unassign_users(draft, &name, |_, task| {
+        was_in_use && task.node.as_ref() == Some(node)
+    });
     volume_copies::move_users(draft, &name, node);
 }
 
@@ -119,7 +123,7 @@ fn observe_home(draft: &mut Draft<'_>, volume: &Volume, node: &Node, is_present:
     }
     let mut volume = volume.clone();
     volume.is_created = is_present;
-    if is_present || loss::is_per_node(draft.state(), &volume.spec.name) {
+    if is_present || loss::has_no_home(draft.state(), &volume) {
         return draft.push(Change::SetVolume(Arc::new(volume)));
     }
     loss::lose_volume(draft, &volume, node);

@@ -81,7 +81,7 @@ pub(crate) fn lose_node(draft: &mut Draft<'_>, node: &Node, survives: impl Fn(&D
 pub(super) fn lose_volume(draft: &mut Draft<'_>, volume: &Volume, node: &Node) {
     let is_lost = volume.node.as_ref() == Some(&node.id)
         && !volume.removing
-        && !is_per_node(draft.state(), &volume.spec.name);
+        && !has_no_home(draft.state(), volume);
     let mut volume = volume.clone();
     volume.remove_node(&node.id);
     if is_lost {
@@ -209,6 +209,11 @@ pub(crate) fn is_per_node(state: &State, volume: &str) -> bool {
     let mut services = state.services.values();
     services
         .any(|service| service.is_on_each_node() && own_volumes::is_used_by(state, service, volume))
+}
+
+/// Returns whether nothing depends on the copy of one particular node.
+pub(super) fn has_no_home(state: &State, volume: &Volume) -> bool {
+    volume.is_global_only && is_per_node(state, &volume.spec.name)
 }
 
 fn volume_data(volume: &Volume) -> Data {

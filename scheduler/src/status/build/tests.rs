@@ -235,6 +235,8 @@ fn a_container_with_data_waits_for_its_node() {
             node: Some(NodeId::new("lost")),
             candidates: [].into(),
             also_on: BTreeSet::new(),
+            unwritten_on: BTreeSet::new(),
+            is_global_only: false,
             is_anonymous: false,
             is_created: false,
             lost_on: None,

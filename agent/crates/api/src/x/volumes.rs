@@ -420,13 +420,15 @@ fn node_id(context: &Context, name: &str) -> Result<NodeId, EngineError> {
 
 /// Rejects a global service's volume, because one node's data would be mistaken for all of it.
 fn check_single_copy(state: &State, name: &str) -> Result<(), EngineError> {
-    if (state.volumes.get(name)).is_none_or(|volume| volume.also_on.is_empty()) {
+    if (state.volumes.get(name)).is_none_or(|volume| !volume.has_several_copies()) {
         return Ok(());
     }
     Err(EngineError::Hinted {
         status: StatusCode::CONFLICT,
         message: format!("several nodes have their own data in volume {name}"),
-        hint: Some("Copy the files of each node with `wharfie cp --index N`.".to_owned()),
+        hint: Some(format!(
+            "Copy the files of each node with `wharfie cp --index N`. If no global service mounts it anymore, select one node's data with `wharfie volume adopt {name} NODE`."
+        )),
     })
 }
 

@@ -47,5 +47,5 @@ fn check(task: &Task, before: &State, now: &State) -> Result<(), EngineError> {
 fn is_leaving(volume: &Volume, task: &Task) -> bool {
     let has_old_copy = volume.moved_from.is_some() || !volume.obsolete_on.is_empty();
     (volume.copy.as_ref()).is_some_and(|copy| copy.to.is_some() && copy.to != volume.node)
-        || has_old_copy && task.node != volume.node && volume.also_on.is_empty()
+        || has_old_copy && task.node != volume.node && !volume.has_several_copies()
 }

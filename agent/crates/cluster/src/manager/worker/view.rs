@@ -75,6 +75,8 @@ fn build(node: &Arc<Node>, assignment: &Assignment, statuses: &Statuses) -> Stat
             node: Some(node.id.clone()),
             candidates: [].into(),
             also_on: BTreeSet::new(),
+            unwritten_on: BTreeSet::new(),
+            is_global_only: false,
             is_anonymous: false,
             is_created: false,
             lost_on: None,
