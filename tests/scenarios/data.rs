@@ -283,6 +283,29 @@ fn a_rollback_finds_the_anonymous_volume_that_later_versions_did_not_mount() {
 }
 
 #[test]
+fn up_warns_about_data_that_a_nested_mount_hides() {
+    let host = Host::new();
+    host.import(
+        "busybox",
+        "box:1",
+        &["--change", "VOLUME /data/db /data/new"],
+    );
+    let run = |image: &str, nested: &str, command: &str| {
+        let file = format!(
+            "services: {{db: {{image: '{image}', {SLEEP}, volumes: ['data:/data', {nested}]}}}}\nvolumes: {{data: }}"
+        );
+        host.compose("app", &file, command).succeeds()
+    };
+    run("busybox:1.35", "", "up -d");
+    (host.exec("app", "db", "mkdir /data/db && touch /data/db/file")).succeeds();
+    run("busybox:1.35", "/data/db", "plan").says("the new mount at /data/db hides");
+    run("busybox:1.35", "/database", "plan").never_says("hides");
+    run("box:1", "", "up -d")
+        .says("`VOLUME /data/db` hides files of the mount at /data")
+        .never_says("/data/new");
+}
+
+#[test]
 fn up_and_rollback_warn_about_anonymous_volumes_that_they_do_not_keep() {
     let host = Host::new();
     let file = |name: &str, volume: &str| {

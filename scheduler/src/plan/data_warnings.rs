@@ -133,6 +133,7 @@ pub(super) fn by_service(
             }
             warnings.extend(unmounted(stack, &old.container, &new.container));
             warnings.extend(unmounted_anonymous(before, &old, &new));
+            warnings.extend(hidden(&old.container, &new.container));
             if had_volumes {
                 warnings.extend(covered_image_volumes(&old, &new));
             }
@@ -154,7 +155,7 @@ fn left_by_global_service(state: &State, service: &Service) -> Vec<String> {
         let volume = state
             .volumes
             .get(name)
-            .filter(|it| !it.also_on.is_empty())?;
+            .filter(|it| it.has_several_copies())?;
         let node = state.nodes.get(volume.node.as_ref()?)?.name();
         (!data::loss::is_per_node(state, name)).then(|| {
             format!("it gets the data of volume `{name}` on node {node}; the data on the other nodes is left behind")
@@ -293,6 +294,30 @@ fn borrowed_from_scaled(before: &State, after: &State, borrower: &Service) -> Op
     ))
 }
 
+/// Warns about new writable mounts below a mount with data.
+fn hidden(old: &ContainerSpec, new: &ContainerSpec) -> Vec<String> {
+    let warning = |added: &Mount| {
+        let outer = (old.mounts.iter())
+            .filter(|outer| Path::new(&added.target).starts_with(&outer.target))
+            .max_by_key(|outer| outer.target.len())?;
+        let has_data = !outer.read_only
+            && !matches!(
+                outer.source,
+                MountSource::Tmpfs { .. } | MountSource::Image { .. }
+            );
+        (has_data && mount_at(new, &outer.target).is_some()).then(|| {
+            format!(
+                "the new mount at {} hides any data that the mount at {} has there",
+                added.target, outer.target
+            )
+        })
+    };
+    (new.mounts.iter())
+        .filter(|mount| !mount.read_only && mount_at(old, &mount.target).is_none())
+        .filter_map(warning)
+        .collect()
+}
+
 /// Warns about new mounts that may take the place of an image's `VOLUME`. Managers know whether a
 /// container has anonymous volumes, but not their paths.
 fn covered_image_volumes(old: &Mounts<'_>, new: &Mounts<'_>) -> Vec<String> {
@@ -302,7 +327,7 @@ fn covered_image_volumes(old: &Mounts<'_>, new: &Mounts<'_>) -> Vec<String> {
         .filter(|mount| mount_at(&old.container, &mount.target).is_none())
         .map(|mount| {
             format!(
-                "if its image has a `VOLUME` at {}, the data there is left behind: the new mount takes its place",
+                "if its image has a `VOLUME` at or above {}, the data there is left behind: the new mount takes its place",
                 mount.target
             )
         })

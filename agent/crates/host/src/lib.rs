@@ -11,6 +11,7 @@
 //! | [`probe`] | health checks of running containers |
 //! | [`hook`] | container lifecycle hooks |
 //! | [`share`] | volumes of other containers, files of images |
+//! | [`hidden_files`] | the files that an image's `VOLUME` hides |
 //! | [`hosts`] | the contents of `/etc/hosts` (pure) |
 //! | [`reachability`] | probes of the overlay networks |
 //! | [`node_info`] | the description of this machine for its registration |
@@ -37,6 +38,7 @@ mod api_socket;
 mod balancers;
 mod bind_copy;
 mod connections;
+mod hidden_files;
 mod hook;
 mod hosts;
 mod logging;

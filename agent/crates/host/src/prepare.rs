@@ -32,7 +32,7 @@ use wharfie_sys::tasks;
 use wharfie_volume::Replica;
 use wharfie_volume::secret::SecretFile;
 
-use super::{LinuxHost, bind_copy, hosts, logging};
+use super::{LinuxHost, bind_copy, hidden_files, hosts, logging};
 
 impl LinuxHost {
     pub(super) async fn prepare(&self, run: &Run) -> Result<Done, OpError> {
@@ -149,7 +149,8 @@ impl LinuxHost {
         let mut user = user::resolve(wanted, &spec.group_add, &accounts)?;
         let vendor = vendor_devices(spec).await?;
         user.groups.extend(&vendor.additional_gids);
-        let mut mounts = self.volumes(run, image, &layers).await?;
+        let mut warnings = Vec::new();
+        let mut mounts = self.volumes(run, image, &layers, &mut warnings).await?;
         self.share(id, &mounts).await?;
         mounts.extend(self.files(run).await?);
         mounts.extend(vendor.mounts.iter().map(vendor_mount));
@@ -188,7 +189,7 @@ impl LinuxHost {
             .filter_map(|part| layer_of(&layers_root, part));
         let built = spec::build(&input)?;
         let assignment = self.announced_tx.borrow().clone();
-        let mut warnings = built.warnings;
+        warnings.extend(built.warnings);
         warnings.extend(drivers.api_sockets.notice(&spec.mounts));
         warnings.extend(bind_copy::differences(run, &assignment).await?);
         let mut spec_of_bundle = built.spec;
@@ -231,6 +232,7 @@ impl LinuxHost {
         run: &Run,
         image: &Image,
         layers: &[PathBuf],
+        warnings: &mut Vec<String>,
     ) -> Result<Vec<ResolvedMount>, OpError> {
         let mut mounts = Vec::new();
         for mount in &run.task.spec.mounts {
@@ -306,6 +308,7 @@ impl LinuxHost {
             });
         }
         mounts.extend(self.shared(run, &mounts).await?);
+        let declared = mounts.clone();
         for target in &image.config.defaults.volumes {
             // `VOLUME data` means `/data`, as for Docker.
             let target = spec::normalize_path(target);
@@ -313,6 +316,7 @@ impl LinuxHost {
                 .iter()
                 .all(|mount| spec::normalize_path(&mount.target) != target)
             {
+                warnings.extend(hidden_files::warning(&declared, &target).await?);
                 let target = target.display().to_string();
                 let source = self.anonymous(run, Some(layers), &target).await?;
                 mounts.push(ResolvedMount {
