@@ -43,6 +43,8 @@ pub(crate) struct Project {
     network_choices: Choices,
     /// The MTU of the default and of the back network. A change replaces the network.
     mtus: [u16; 2],
+    /// Decides when global services read the database's volumes, or `None` if they never do.
+    global_readers: Option<Random>,
 }
 
 /// Decides which features a seed uses, and when they change.
@@ -93,6 +95,7 @@ impl Project {
             features: BTreeMap::new(),
             changes: Vec::new(),
         };
+        let mut global_readers = Random::new(!random.clone().number());
         let mut choices = Choices {
             random,
             features: features.iter().map(|name| (*name, true)).collect(),
@@ -110,6 +113,7 @@ impl Project {
             services,
             network_choices,
             mtus: [1500; 2],
+            global_readers: global_readers.happens(400).then_some(global_readers),
         }
     }
 
@@ -135,6 +139,15 @@ impl Project {
                 self.choices.changes.push(format!("[no {name}]"));
             } else {
                 specs.push(spec.clone());
+            }
+        }
+        for spec in specs.iter_mut().filter(|spec| is_global(&spec.name)) {
+            if (self.global_readers.as_mut()).is_some_and(|random| random.happens(700)) {
+                self.choices
+                    .changes
+                    .push(format!("[{} reads db's volumes]", spec.name));
+                let mounts = &mut Arc::make_mut(&mut spec.container).mounts;
+                mounts.extend(self.services["db"].1.mounts_for_readers());
             }
         }
         self.stack(specs)

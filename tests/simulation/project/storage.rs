@@ -32,6 +32,13 @@ impl Storage {
         mounts.collect()
     }
 
+    /// Returns read-only mounts of the named volumes, for another service.
+    pub(super) fn mounts_for_readers(&self) -> impl Iterator<Item = Mount> {
+        let is_named = |source: &&MountSource| matches!(source, MountSource::Volume { name, .. } if !name.contains("{{"));
+        // A service has at most two mounts of its own.
+        (self.0.iter().filter(is_named).zip(2..)).map(|(source, index)| mount(index, source, true))
+    }
+
     /// Returns mounts that one node can provide. Anonymous volumes may have tied a container to
     /// another node than its other data, so these are all that is safe to keep.
     pub(super) fn valid_mounts(&self) -> Vec<Mount> {
