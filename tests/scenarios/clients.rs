@@ -232,3 +232,62 @@ fn a_container_sees_the_address_of_a_client_that_connects_through_another_host()
         cluster.host(index).leaves_nothing();
     }
 }
+
+/// Seen with Linux 7.3: `findings/linux-vxlan-pmtu-error-follows-dnat.sh`.
+#[test]
+fn large_messages_cross_a_narrow_path_between_hosts() {
+    const SIZE: usize = 30_000;
+    let cluster = Cluster::of(1, 1);
+    give_ipv6(&cluster);
+    let first = cluster.host(0);
+    first.compose("app", STACK, "up -d --wait").succeeds();
+    let server = cluster.pid_of(1, "app-who-1").unwrap();
+    let neighbour = cluster.pid_of(0, "app-neighbour-1").unwrap();
+    let listener = in_network_of(server, || TcpListener::bind("[::]:80").unwrap());
+    std::thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            std::thread::spawn(move || io::copy(&mut &client, &mut &client));
+        }
+    });
+    let echo = |to: &str| {
+        let to: SocketAddr = to.parse().unwrap();
+        move || {
+            let mut stream = connected(0, to)?;
+            stream.set_read_timeout(Some(secs(20)))?;
+            stream.write_all(&[0; SIZE])?;
+            stream.read_exact(&mut [0; SIZE])
+        }
+    };
+    let published = [
+        format!("{}:8080", cluster.address(0)),
+        "[2001:db8:77::1]:8080".to_owned(),
+    ];
+    let own = &first.inspect("app-who-1")["NetworkSettings"]["Networks"]["app_front"];
+    let direct = [
+        format!("{}:80", own["IPAddress"].as_str().unwrap()),
+        format!("[{}]:80", own["GlobalIPv6Address"].as_str().unwrap()),
+    ];
+    for to in &published {
+        cluster.within(secs(60), to, || {
+            (cluster.switch().inside(echo(to))).map_err(|error| error.to_string())
+        });
+    }
+    // Requests first, then responses.
+    for (from, to, mtu) in [(0, 1, 1450), (1, 0, 1400)] {
+        let peer = cluster.address(to);
+        let device = format!("$(ip -o route get {peer} | grep -o 'dev [^ ]*')");
+        (cluster
+            .host(from)
+            .shell(&format!("ip route add {peer} {device} mtu {mtu}")))
+        .succeeds();
+        for to in &published {
+            cluster.switch().inside(echo(to)).expect(to);
+        }
+        for to in published.iter().chain(&direct) {
+            first.inside(echo(to)).expect(to);
+            in_network_of(neighbour, echo(to)).expect(to);
+        }
+        (cluster.host(from).shell(&format!("ip route del {peer}"))).succeeds();
+    }
+    first.wharfie("-p app down -t 0").succeeds();
+}

@@ -2,7 +2,7 @@
 
 // `priority filter - 5` runs our chains before the host's own ones, which can still drop.
 // Packets of entry nodes are routed, except neighbor advertisements, which are void after a router (RFC 4861, 7.1.2).
-// The use of packet priorities is explained in `tunnel`.
+// The use of packet priorities and `clamp_mss` are explained in `tunnel`.
 pub(super) const SKELETON: &str = r#"table inet TABLE {
 	set bridges { type ifname; }
 	set bridges6 { type ifname; }
@@ -70,6 +70,10 @@ pub(super) const SKELETON: &str = r#"table inet TABLE {
 	chain entry_mark {
 		type filter hook prerouting priority mangle; policy accept;
 		ct state new ct mark set iifname . ether saddr map @entry_mark
+	}
+	chain clamp_mss {
+		type filter hook prerouting priority mangle; policy accept;
+		meta priority != none iifname @bridges tcp flags & (syn | ack) == syn | ack ct status dnat tcp option maxseg size set 1160
 	}
 	chain publish {
 		meta nfproto ipv6 goto publish6
@@ -203,6 +207,8 @@ table bridge TABLE {
 	chain from_non_member {
 		meta priority none ether type arp return
 		meta priority none icmpv6 type nd-neighbor-advert return
+		meta priority 7768:10 icmp type destination-unreachable return
+		meta priority 7768:10 icmpv6 type packet-too-big return
 		iifname . meta priority != @from_ingress_nodes drop
 		ip daddr . meta l4proto . th dport @ingress_targets return
 		ip6 daddr . meta l4proto . th dport @ingress_targets6 return

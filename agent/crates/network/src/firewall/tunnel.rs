@@ -20,6 +20,13 @@
 //! The bridge compares that VNI with the tunnel that the frame comes out of. On virtual links the kernel may split a packet
 //! into several after the input chain (UDP segmentation offload), which has then seen only the first VXLAN header. The only
 //! frames without a priority are the ARP and neighbour discovery replies that the tunnel interface makes itself.
+//!
+//! # Path MTU
+//!
+//! If the route to another node is too narrow for a frame, the tunnel interface turns the frame into an ICMP error. That error
+//! keeps the frame's priority, and is admitted. It also keeps the conntrack entry, so for a translated connection it never
+//! reaches the client (`findings/linux-vxlan-pmtu-error-follows-dnat.sh`). Clients of a port that leads into a tunnel are
+//! therefore offered a segment size of 1160 bytes, which fits a path of 1280 bytes (RFC 8200, section 5).
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
