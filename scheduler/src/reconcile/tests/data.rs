@@ -527,7 +527,11 @@ fn deployments_and_rollbacks_warn_about_the_same_data_as_their_plans() {
     };
     let mut fleet = with_db("anonymous");
     assert_eq!(data_warnings(&fleet, deploy("db v2")), "");
-    check(&fleet, deploy("db v1 volume data"), "`VOLUME` at /data");
+    check(
+        &fleet,
+        deploy("db v1 volume data"),
+        "`VOLUME` at or above /data",
+    );
     check(&fleet, deploy("web v1"), "anonymous volumes is given up");
 
     run(&mut fleet, deploy("web v1")).unwrap();
