@@ -60,6 +60,7 @@ pub fn status(
         // The program may write before the next report, and `Ready` may never have been sent.
         Activity::Starting => {
             return Some(TaskStatus {
+                image_id: own.and_then(|own| own.image_id.as_deref().map(Into::into)),
                 anonymous_volumes: own.is_some_and(|own| own.anonymous_volumes),
                 ..TaskStatus::new(TaskState::Starting, now, "starting")
             });
