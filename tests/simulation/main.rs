@@ -87,7 +87,7 @@ fn all_invariants_hold_under_faults() {
 fn earlier_failures_stay_fixed() {
     for seed in [
         42_016, 43_047, 44_031, 46_019, 46_052, 46_054, 46_103, 130_917, 150_341, 150_895, 170_707,
-        180_485, 190_209, 201_000,
+        180_485, 190_209, 201_000, 301_100, 301_107,
     ] {
         run(seed, None).unwrap();
     }

@@ -132,12 +132,16 @@ fn has_rejected_task(state: &State, service: &Service) -> bool {
 }
 
 /// Returns whether a task of the update ended because its host lost power, or needed a node that had
-/// not reconnected yet. Any other pause is a bug, and does not converge.
+/// not reconnected yet, or data that a fault had destroyed. Any other pause is a bug, and does not converge.
 fn is_paused_by_fault(state: &State, service: &Service) -> bool {
     let is_own = |task: &Task| task.id.number() > service.rollout.tasks_before;
     let has_failed = (state.service_tasks(&service.id))
         .any(|task| is_own(task) && task.status.state == TaskState::Failed);
-    service.rollout.is_paused() && (has_failed || service.rollout.reason.contains("unresponsive"))
+    service.rollout.is_paused()
+        && (has_failed
+            || ["unresponsive", "was lost on node"]
+                .iter()
+                .any(|it| service.rollout.reason.contains(it)))
 }
 
 /// Removes lost nodes from the cluster one by one, and discards their data.
