@@ -379,3 +379,28 @@ networks: {named: {driver_opts: {com.docker.network.bridge.name: shop0}}}
     host.wharfie("-p shop down -v -t0").succeeds();
     host.wharfie("network rm other").succeeds();
 }
+
+#[test]
+fn a_plan_warns_if_a_server_leaves_a_network_before_its_client() {
+    const WARNING: &str = "loses its address on app_old";
+    let host = Host::new();
+    let run = |web: &str, proxy: &str, command: &str| {
+        let common = "image: busybox:1.35, init: true, command: sleep 1000000";
+        let file = format!(
+            "services:
+  web: {{{common}, networks: [{web}]}}
+  proxy: {{{common}, networks: [{proxy}], depends_on: [web]}}
+networks: {{old: , new: }}
+"
+        );
+        host.compose("app", &file, command).succeeds()
+    };
+    run("old, new", "old, new", "up -d");
+    run("new", "new", "plan").says(WARNING);
+    run("new", "old, new", "plan")
+        .says(WARNING)
+        .never_says("without downtime");
+    run("old, new", "new", "up -d").never_says(WARNING);
+    run("new", "new", "up -d").never_says(WARNING);
+    host.wharfie("-p app down -t 0").succeeds();
+}

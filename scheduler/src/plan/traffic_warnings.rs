@@ -15,6 +15,7 @@ use crate::state::State;
 pub(super) fn of(before: &State, commanded: &State, service: &Service) -> Vec<String> {
     let mut warnings = handovers(before, commanded, service);
     warnings.extend(separated(before, commanded, service));
+    warnings.extend(lost_address(before, commanded, service));
     warnings.extend(silent_nodes(before, service));
     warnings.extend(scale_down(before, service));
     warnings.extend(no_node(before, commanded, service));
@@ -22,13 +23,14 @@ pub(super) fn of(before: &State, commanded: &State, service: &Service) -> Vec<St
 }
 
 /// Marks the replacements that interrupt clients whatever their order: a port or a domain moves to
-/// another service, services move to another network, or a network is replaced.
+/// another service, a service leaves a network, or a network is replaced.
 pub(super) fn mark_interruptions(plan: &mut Plan, before: &State, commanded: &State) {
     for service in &mut plan.services {
         let row = commanded.service_named(&plan.stack, &service.name);
         if let (Some(how), Some(row)) = (&mut service.replacement, row) {
             how.interrupts |= !handovers(before, commanded, row).is_empty()
-                || separated(before, commanded, row).is_some();
+                || separated(before, commanded, row).is_some()
+                || lost_address(before, commanded, row).is_some();
             if loses_network(before, commanded, row) {
                 how.order = UpdateOrder::StopFirst;
                 how.interrupts = true;
@@ -68,14 +70,9 @@ fn handovers(before: &State, commanded: &State, service: &Service) -> Vec<String
 /// Warns if a service moves to another network along with others. They are updated one after the
 /// other, so old and new containers cannot reach each other in between.
 fn separated(before: &State, commanded: &State, service: &Service) -> Option<String> {
-    let serving = |new: &Service| {
-        let mut tasks = before.service_tasks(&new.id);
-        (before.service(&new.id))
-            .filter(|_| new.removal.is_none() && tasks.any(|task| slot::is_serving(task)))
-    };
-    let old = serving(service).filter(|old| old.version != service.version)?;
+    let old = serving(before, service).filter(|old| old.version != service.version)?;
     let is_cut_off = |peer: &Service| {
-        serving(peer).is_some_and(|old_peer| {
+        serving(before, peer).is_some_and(|old_peer| {
             share_network(old, old_peer)
                 && share_network(service, peer)
                 && !share_network(service, old_peer)
@@ -87,10 +84,43 @@ fn separated(before: &State, commanded: &State, service: &Service) -> Option<Str
         .collect();
     (!peers.is_empty()).then(|| {
         format!(
-            "its new containers share no network with the old containers of {}; to avoid downtime, add the new network first, and remove the old one in a second update",
+            "its new containers share no network with the old containers of {}; to avoid downtime, add the new network first, then remove the old one from the clients, and then from the servers",
             peers.join(", ")
         )
     })
+}
+
+/// Warns if a service leaves one of several networks that it shares with a possible client. That
+/// client may have resolved its name to the address on this network.
+fn lost_address(before: &State, commanded: &State, service: &Service) -> Option<String> {
+    let left = &networks(serving(before, service)?) - &networks(service);
+    if left.is_empty() {
+        return None;
+    }
+    let may_hold_address = |peer: &Service| {
+        !service.spec.depends_on.contains_key(&peer.spec.name)
+            && serving(before, peer).is_some_and(|old_peer| {
+                !networks(old_peer).is_disjoint(&left) && share_network(service, old_peer)
+            })
+    };
+    let peers: Vec<&str> = (commanded.stack_services(service.stack.as_deref()?))
+        .filter(|peer| peer.id != service.id && may_hold_address(peer))
+        .map(|peer| peer.spec.name.as_str())
+        .collect();
+    (!peers.is_empty()).then(|| {
+        format!(
+            "it loses its address on {}, which {} may keep using until restarted; to avoid downtime, remove a network from the clients first",
+            Vec::from_iter(left).join(", "),
+            peers.join(", ")
+        )
+    })
+}
+
+/// Returns a service as it was before the command, if it was serving and is not being removed.
+fn serving<'a>(before: &'a State, new: &Service) -> Option<&'a Service> {
+    let old: &Service = before.service(&new.id)?;
+    let mut tasks = before.service_tasks(&new.id);
+    (new.removal.is_none() && tasks.any(|task| slot::is_serving(task))).then_some(old)
 }
 
 /// Warns about the nodes that do not learn of an update. Without its daemon, or behind a partition,
@@ -125,9 +155,12 @@ fn silent_nodes(before: &State, service: &Service) -> Option<String> {
 }
 
 fn share_network(one: &Service, other: &Service) -> bool {
-    let others = other.spec.container.requested_networks();
-    (one.spec.container.requested_networks().iter())
-        .any(|own| others.iter().any(|other| other.network == own.network))
+    !networks(one).is_disjoint(&networks(other))
+}
+
+fn networks(service: &Service) -> BTreeSet<&str> {
+    let requests = service.spec.container.requested_networks().iter();
+    requests.map(|request| request.network.as_str()).collect()
 }
 
 /// Names the host ports and the domains of a definition.
