@@ -99,3 +99,26 @@ fn a_volume_can_move_after_its_global_service_is_removed() {
         }
     }
 }
+
+#[test]
+fn a_one_off_reader_does_not_hide_the_copies_of_other_nodes() {
+    let cluster = Cluster::of(1, 1);
+    let first = cluster.host(0);
+    // The volume gets the node on which `run` starts its container.
+    for availability in ["drain", "active"] {
+        let line = format!("node update --availability {availability} node1");
+        first.wharfie(&line).succeeds();
+        first
+            .compose("app", &file(Some("ro")), "up -d shipper")
+            .succeeds();
+    }
+    first
+        .compose("app", &file(Some("ro")), "run --rm shipper true")
+        .succeeds();
+    let backup = first.path("data.tar").display().to_string();
+    first
+        .wharfie(&format!("volume backup app_data {backup}"))
+        .fails_with(1)
+        .says("several nodes have their own data");
+    first.wharfie("-p app down -v -t 0").succeeds();
+}

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use wharfie_model::container::{ContainerSpec, MountSource};
 use wharfie_model::content_template::{self};
-use wharfie_model::service::{Service, ServiceSpec};
+use wharfie_model::service::{Service, ServiceMode, ServiceSpec};
 use wharfie_model::task::Task;
 use wharfie_model::volume::{Volume, VolumeSpec};
 
@@ -66,13 +66,16 @@ pub(super) fn bind(draft: &mut Draft<'_>, spec: &ServiceSpec, task: &Task) {
             (None, _) => continue,
         };
         let mut bound = Volume::clone(&volume);
+        let is_reader = only_reads(&named.container, name);
         if spec.mode.is_on_each_node() {
             bound.add_node(node);
         } else if volume.node.as_ref().is_none_or(|home| home == node) {
             bound.set_node(node);
-            bound.is_global_only = false;
+            // A look at one copy, as with `wharfie run`, does not make it the only one with data.
+            bound.is_global_only &=
+                is_reader && matches!(spec.mode, ServiceMode::Standalone { .. });
         }
-        if !only_reads(&named.container, name) {
+        if !is_reader {
             bound.unwritten_on.remove(node);
         }
         if bound != *volume {
