@@ -5,12 +5,13 @@
 //! a container whose namespaces or volumes others share.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use wharfie_model::content_template::is_template;
 use wharfie_model::data::{Data, Location};
 use wharfie_model::id::NodeId;
 use wharfie_model::service::{Service, ServiceSpec};
-use wharfie_model::task::Task;
+use wharfie_model::task::{DesiredState, Task, TaskState};
 
 use super::filter::Filter;
 use crate::reconcile::colocation::Ties;
@@ -18,7 +19,7 @@ use crate::reconcile::data::{self, Access, Requirement, host_paths};
 use crate::state::State;
 
 /// Returns a requirement for each piece of a container's data that has no node yet, and that
-/// another service of the stack could not use on every node.
+/// another container of the stack could not use on every node.
 pub(super) fn preferences(
     state: &State,
     service: &Service,
@@ -38,7 +39,9 @@ pub(super) fn preferences(
                 Filter::new(&other.spec, &needed).ok()
             })
             .collect();
+        let fixed = fixed_nodes(state, stack, spec, &data);
         let nodes: BTreeSet<NodeId> = (state.nodes.values())
+            .filter(|node| fixed.is_empty() || fixed.contains(&node.id))
             .filter(|node| filters.iter().all(|it| it.unsuitable(node).is_none()))
             .map(|node| node.id.clone())
             .collect();
@@ -79,6 +82,20 @@ pub(super) fn group_preference(state: &State, ties: &Ties, task: &Task) -> Optio
         data: data::anonymous_volumes(task),
         nodes: nodes.iter().map(|node| node.id.clone()).collect(),
     })
+}
+
+/// Returns the nodes of the containers that wait for the data and cannot move, for example because
+/// they have anonymous volumes.
+fn fixed_nodes(state: &State, stack: &str, own: &ServiceSpec, data: &Data) -> BTreeSet<NodeId> {
+    let waits = |task: &&Arc<Task>| {
+        task.desired <= DesiredState::Running && task.status.state < TaskState::Assigned
+    };
+    (state.stack_services(stack))
+        .filter(|service| !service.is_on_each_node() && shares(own, &service.spec, data))
+        .flat_map(|service| state.service_tasks(&service.id))
+        .filter(waits)
+        .filter_map(|task| task.node.clone())
+        .collect()
 }
 
 /// Returns whether the data will be bound to the node of the next container that uses it. A

@@ -1218,3 +1218,24 @@ fn a_container_waits_for_the_node_of_the_container_whose_volumes_it_mounts() {
     fleet.settle();
     assert_eq!(fleet.shown(), "n1: | n2: app.1 db.1");
 }
+
+#[test]
+fn a_discarded_volume_starts_again_where_a_user_has_anonymous_volumes() {
+    for image in ["a1", "b1"] {
+        let mut fleet = Fleet::new("n1\nn2");
+        fleet.drain("n1");
+        up(&mut fleet, "app a1 volume data\nbackup b1 volume data", "");
+        fleet.node("n1", |node| node.availability = Availability::Active);
+        let task = fleet.task(image);
+        let status = TaskStatus {
+            anonymous_volumes: true,
+            ..task.status.clone()
+        };
+        fleet.change(|_| vec![Change::Observe(task.id.clone(), Box::new(status))]);
+        reports_volumes(&mut fleet, "n2", &["shop_data"]);
+        reports_volumes(&mut fleet, "n2", &[]);
+        discard(&mut fleet, "shop_data").unwrap();
+        fleet.run(30);
+        assert_eq!(fleet.shown(), "n1: | n2: app.1 backup.1");
+    }
+}
