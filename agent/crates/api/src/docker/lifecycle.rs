@@ -297,7 +297,7 @@ fn node_error(context: &Context, state: &State, id: &ContainerId) -> Option<Engi
     let task = state.container(id)?;
     let node = state.nodes.get(task.node.as_ref()?)?;
     (node.id != context.node && node.state() != NodeState::Ready)
-        .then(|| proxy::node_down(node, &task.name).into())
+        .then(|| proxy::node_down(node, &format!("container {}", task.name)).into())
 }
 
 fn stop_request(request: &ApiRequest) -> Result<StopRequest, EngineError> {

@@ -10,19 +10,19 @@ use crate::error::EngineError;
 #[derive(Debug, Error)]
 pub(crate) enum ProxyError {
     #[error(
-        "cannot reach container {container}: node {node} has been down since {since}; see `wharfie node ls`"
+        "cannot reach {subject}: node {node} has been down since {since}; see `wharfie node ls`"
     )]
     NodeDown {
         node: String,
         since: String,
-        container: String,
+        subject: String,
     },
-    #[error("cannot reach container {container}: node {node} has not reported its address")]
-    NoAddress { node: String, container: String },
-    #[error("cannot reach container {container}: node {node} is not responding")]
+    #[error("cannot reach {subject}: node {node} has not reported its address")]
+    NoAddress { node: String, subject: String },
+    #[error("cannot reach {subject}: node {node} is not responding")]
     NoResponse {
         node: String,
-        container: String,
+        subject: String,
         source: Box<PeerError>,
     },
     #[error("node {node} sent an invalid response: {cause}")]

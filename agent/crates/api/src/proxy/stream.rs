@@ -31,8 +31,8 @@ pub(super) async fn node_lost(context: &Context, target: &Target) -> ProxyError 
             .cloned();
         match node {
             Some(node) if node.status == NodeStatus::Ready => {}
-            Some(node) => return node_down(&node, &target.container),
-            None => return node_down(&target.node, &target.container),
+            Some(node) => return node_down(&node, &target.subject),
+            None => return node_down(&target.node, &target.subject),
         }
         if states.changed().await.is_err() {
             std::future::pending::<()>().await;

@@ -23,15 +23,15 @@ use crate::request::{ApiRequest, Origin};
 pub(crate) struct Target {
     pub(super) node: Arc<Node>,
     pub(super) peer: PeerAddress,
-    /// The container's name, for messages.
-    pub(super) container: String,
+    /// What the request is for, in messages: `container web-1` or `volume data`.
+    pub(super) subject: String,
 }
 
 impl Target {
     pub(super) fn no_response(&self, source: PeerError) -> ProxyError {
         ProxyError::NoResponse {
             node: self.node.description.hostname.clone(),
-            container: self.container.clone(),
+            subject: self.subject.clone(),
             source: Box::new(source),
         }
     }
@@ -114,7 +114,7 @@ fn exec_target(
     let state = context.state();
     match state.nodes.get(&node) {
         Some(node) if is_manager(context) && request.origin() == Origin::Socket => {
-            Ok(Some(target(node, "of this exec instance")?))
+            Ok(Some(target(node, "this exec instance")?))
         }
         _ => Ok(None),
     }
@@ -139,7 +139,9 @@ pub(crate) fn target_of(
         return Ok(None);
     };
     match state.nodes.get(node) {
-        Some(node) if is_manager(context) => target(node, &container.task.name).map(Some),
+        Some(node) if is_manager(context) => {
+            target(node, &format!("container {}", container.task.name)).map(Some)
+        }
         _ => Ok(None),
     }
 }
@@ -158,12 +160,12 @@ pub(crate) fn volume_target(
     if *id == context.node {
         return Ok(None);
     }
-    let container = format!("with volume {volume}");
+    let subject = format!("volume {volume}");
     match state.nodes.get(id) {
-        Some(node) => target(node, &container).map(Some),
+        Some(node) => target(node, &subject).map(Some),
         None => Err(ProxyError::NoAddress {
             node: id.to_string(),
-            container,
+            subject,
         }),
     }
 }
@@ -174,33 +176,33 @@ pub(crate) fn node_target(context: &Context, state: &State, id: &NodeId) -> Opti
     if !is_manager(context) {
         return None;
     }
-    target(node, "").ok()
+    target(node, "the node's API").ok()
 }
 
 fn is_manager(context: &Context) -> bool {
     context.membership.role() == Some(Role::Manager)
 }
 
-fn target(node: &Arc<Node>, container: &str) -> Result<Target, ProxyError> {
+fn target(node: &Arc<Node>, subject: &str) -> Result<Target, ProxyError> {
     if node.status == NodeStatus::Down {
-        return Err(node_down(node, container));
+        return Err(node_down(node, subject));
     }
     let address = node.address.ok_or_else(|| ProxyError::NoAddress {
         node: node.description.hostname.clone(),
-        container: container.to_owned(),
+        subject: subject.to_owned(),
     })?;
     Ok(Target {
         node: node.clone(),
         peer: PeerAddress::member(node.id.clone(), address),
-        container: container.to_owned(),
+        subject: subject.to_owned(),
     })
 }
 
-pub(crate) fn node_down(node: &Node, container: &str) -> ProxyError {
+pub(crate) fn node_down(node: &Node, subject: &str) -> ProxyError {
     ProxyError::NodeDown {
         node: node.description.hostname.clone(),
         since: time_format::rfc3339_seconds(node.status_since),
-        container: container.to_owned(),
+        subject: subject.to_owned(),
     }
 }
 
