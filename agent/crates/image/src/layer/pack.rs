@@ -304,6 +304,20 @@ mod tests {
     use super::*;
     use crate::digest::Hashing;
 
+    /// dockerd 20.10 sets the owner for each name of a file, which clears its capabilities.
+    #[test]
+    fn each_name_of_a_special_file_has_its_capabilities() {
+        let root = tempfile::tempdir().unwrap();
+        let pipe = root.path().join("pipe");
+        mknod(&pipe, SFlag::S_IFIFO, Mode::S_IRUSR, 0).unwrap();
+        let net_raw = [[1, 0, 0, 2, 0, 0x20].as_slice(), &[0; 14]].concat();
+        xattr::set(&pipe, "security.capability", &net_raw).unwrap();
+        fs::hard_link(&pipe, root.path().join("second")).unwrap();
+        let (bytes, _) = pack(root.path(), Vec::new()).unwrap();
+        let text = String::from_utf8_lossy(&bytes);
+        assert_eq!(text.matches("SCHILY.xattr.security.capability").count(), 2);
+    }
+
     /// If this fails, images that earlier versions have built cannot be pushed any more.
     #[test]
     fn the_bytes_match_earlier_versions() {
