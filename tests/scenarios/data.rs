@@ -1142,3 +1142,29 @@ volumes: {{db: {{driver_opts: {{type: none, o: bind, device: {directory}/db}}}}}
     let log = cluster.host(2).shell(&format!("cat {directory}/db/log"));
     assert_eq!(log.stdout, "new\n");
 }
+
+#[test]
+fn a_cluster_refuses_to_share_a_directory_through_a_symbolic_link() {
+    let cluster = Cluster::of(1, 1);
+    let first = cluster.host(0);
+    let directory = hide_project(&cluster);
+    first
+        .shell(&format!("cd {directory} && mkdir data && ln -s data link"))
+        .succeeds();
+    let file = |path: &str| {
+        format!(
+            "services:
+  db: {{image: busybox:1.35, {SLEEP}, volumes: ['./data:/data']}}
+  reader: {{image: busybox:1.35, {SLEEP}, volumes: ['./{path}:/data:ro']}}
+"
+        )
+    };
+    first
+        .compose("app", &file("link"), "up -d")
+        .fails_with(1)
+        .says("symbolic link");
+    first.compose("app", &file("data"), "up -d").succeeds();
+    first.exec("app", "db", "echo kept >/data/log").succeeds();
+    has_data(&cluster, 0, "reader", "kept\n");
+    first.wharfie("-p app down -t 0").succeeds();
+}

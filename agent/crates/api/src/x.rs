@@ -16,6 +16,7 @@ mod image_resolution;
 mod images;
 mod ingress;
 mod jobs;
+mod linked_paths;
 pub(crate) mod login;
 mod overview;
 mod plan;

@@ -23,7 +23,7 @@ use wharfie_sys::clock::wall_time;
 
 use super::image_resolution::{Baseline, Resolution, ResolvedImages};
 use super::pull_override::FilePolicies;
-use super::{deploy_check, exposed_port, host_paths, image_resolution, login};
+use super::{deploy_check, exposed_port, host_paths, image_resolution, linked_paths, login};
 use crate::Context;
 use crate::docker::lifecycle::wait_for_state;
 use crate::endpoint::body::Json;
@@ -90,6 +90,7 @@ impl Prepared {
         wait_for_restored_workers(context).await?;
         let state = context.state();
         let selected = options.dependencies.select(&stack, &options.services);
+        linked_paths::check(&state, &stack, &selected).await?;
         let survey = host_paths::survey(context, &stack).await;
         host_paths::check_available(&state, &stack, &selected, &survey)?;
         let mut warnings = host_paths::warnings(&state, &stack, &selected, &survey);

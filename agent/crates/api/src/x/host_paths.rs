@@ -35,7 +35,7 @@ use crate::{Context, proxy};
 
 /// Timeout for a node's response. A network file system may hang, in which case its node counts as
 /// unresponsive.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_PARALLEL_CALLS: usize = 64;
 
 /// Asks all responsive nodes about the host paths of a stack.
