@@ -907,13 +907,17 @@ fn compare_resources(before: &State, after: &State, stack: &str) -> Vec<Resource
     let is_same_network = |name: &str| {
         (before.network_named(name)).is_some_and(|old| after.networks.contains_key(&old.id))
     };
+    let is_kept_volume = |name: &str| {
+        let has_it = |state: &State| state.volumes.get(name).is_some_and(|it| !it.removing);
+        has_it(before) && has_it(after)
+    };
     let (before, after) = (resources(before, stack), resources(after, stack));
     let keys: BTreeSet<_> = before.keys().chain(after.keys()).collect();
     let changes = keys.into_iter().filter_map(|key| {
         let action = match (before.get(key), after.get(key)) {
             (Some(before), Some(after)) if before == after => return None,
-            // Only the labels of a volume can change: it keeps its data.
-            (Some(_), Some(_)) if key.0 == "volume" => "update",
+            // Only the labels and the owner of a volume can change: it keeps its data.
+            _ if key.0 == "volume" && is_kept_volume(&key.1) => "update",
             (Some(_), Some(_)) if key.0 == "network" && is_same_network(&key.1) => "update",
             (Some(_), Some(_)) => "replace",
             (Some(_), None) => "remove",

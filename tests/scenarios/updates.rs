@@ -791,3 +791,28 @@ volumes:
     host.wharfie("-p app down -v").succeeds();
     host.leaves_nothing();
 }
+
+#[test]
+fn plan_reports_a_name_and_a_volume_that_change_hands() {
+    let host = Host::new();
+    let file = |service: &str, volume: &str| {
+        format!(
+            "services:
+  {service}:
+    image: busybox:1.35
+    init: true
+    command: sleep 1000000
+    networks: {{default: {{aliases: [backend]}}}}
+    volumes: ['data:/data']
+volumes: {{data: {{{volume}}}}}
+"
+        )
+    };
+    host.compose("app", &file("blue", ""), "up -d").succeeds();
+    let renamed = file("green", "name: app_data, external: true");
+    let plan = host.compose("app", &renamed, "plan --remove-orphans --format json");
+    let shown: serde_json::Value = serde_json::from_str(&plan.stdout).unwrap();
+    assert_eq!(shown["resources"][0]["action"], "update", "{plan}");
+    plan.says("the name backend moves to green");
+    host.wharfie("-p app down -v").succeeds();
+}

@@ -14,6 +14,7 @@ use crate::state::State;
 /// `service` is the row after the command.
 pub(super) fn of(before: &State, commanded: &State, service: &Service) -> Vec<String> {
     let mut warnings = handovers(before, commanded, service);
+    warnings.extend(moved_names(before, commanded, service));
     warnings.extend(separated(before, commanded, service));
     warnings.extend(lost_address(before, commanded, service));
     warnings.extend(silent_nodes(before, service));
@@ -65,6 +66,41 @@ fn handovers(before: &State, commanded: &State, service: &Service) -> Vec<String
         }
     }
     warnings
+}
+
+/// Warns about the DNS names that a service passes on to another one, which has another address.
+fn moved_names(before: &State, commanded: &State, service: &Service) -> BTreeSet<String> {
+    let (Some(old), Some(stack)) = (before.service(&service.id), &service.stack) else {
+        return BTreeSet::new();
+    };
+    let mut dropped = dns_names(old);
+    if service.removal.is_none() {
+        dropped = &dropped - &dns_names(service);
+    }
+    if dropped.is_empty() || !before.service_tasks(&old.id).any(|it| slot::is_serving(it)) {
+        return BTreeSet::new();
+    }
+    let mut warnings = BTreeSet::new();
+    for other in (commanded.stack_services(stack)).filter(|other| other.removal.is_none()) {
+        warnings.extend(dns_names(other).intersection(&dropped).map(|(_, name)| {
+            format!(
+                "the name {name} moves to {}, which has another address: restart the clients that resolve it only once, such as nginx",
+                other.spec.name
+            )
+        }));
+    }
+    warnings
+}
+
+/// Returns a service's name and aliases, each after its network.
+fn dns_names(service: &Service) -> BTreeSet<(&str, &str)> {
+    let requests = service.spec.container.requested_networks().iter();
+    requests
+        .flat_map(|request| {
+            let names = request.aliases.iter().chain([&service.spec.name]);
+            names.map(|name| (request.network.as_str(), name.as_str()))
+        })
+        .collect()
 }
 
 /// Warns if a service moves to another network along with others. They are updated one after the
