@@ -15,6 +15,7 @@ mod updates;
 mod values;
 
 use crate::support::Host;
+use crate::swarm_round_trip;
 
 /// A service with an attribute, and how its effect is observed.
 #[derive(Clone)]
@@ -93,6 +94,7 @@ fn check(host: &Host, top: &str, cases: &[Case]) {
             ));
         }
     }
+    swarm_round_trip::changes_nothing(host, PROJECT, &text);
     host.compose(PROJECT, &text, "down -v").succeeds();
     assert!(wrong.is_empty(), "{wrong}");
 }

@@ -82,6 +82,7 @@ mod sick_nodes;
 mod spread;
 mod storage;
 mod swarm;
+mod swarm_round_trip;
 mod templates;
 mod tools;
 mod traffic;

@@ -116,6 +116,12 @@ impl ApiVersion {
         self.0 >= Some(minor)
     }
 
+    /// Returns whether the version is older than `minor`. Returns `false` for a request without a
+    /// version.
+    pub(super) fn is_before(self, minor: u32) -> bool {
+        self.0.is_some_and(|own| own < minor)
+    }
+
     /// Removes the fields that this version does not have.
     pub(super) fn select<T>(self, fields: Fields, body: T) -> Selected<T> {
         Selected {

@@ -22,6 +22,7 @@ mod describe;
 mod logs;
 mod membership;
 mod nodes;
+mod round_trip;
 mod services;
 mod spec;
 mod task_state;

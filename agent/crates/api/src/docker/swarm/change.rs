@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use http::StatusCode;
 use scheduler::control_plane::command::{ExpectedService, Volumes};
-use scheduler::control_plane::{Command, CommandError, DeployOptions};
+use scheduler::control_plane::{Command, CommandError, DeployOptions, history};
 use scheduler::state::State;
 use serde_json::Value;
 use wharfie_api_types::docker::UpdateResponse;
@@ -23,7 +23,7 @@ use wharfie_model::stack::Stack;
 use wharfie_model::volume::VolumeSpec;
 use wharfie_sys::go_json::Document;
 
-use super::{services, spec, translate};
+use super::{describe, round_trip, services, spec, translate};
 use crate::Context;
 use crate::docker::create;
 use crate::docker::lifecycle::wait_for_state;
@@ -66,7 +66,7 @@ pub(super) async fn create(context: &Context, mut request: ApiRequest) -> ApiRes
     }
     let change = ServiceChange {
         spec: translate::service(&state, &name, &wanted, None)?,
-        volumes: translate::volumes(&state, &wanted)?,
+        volumes: translate::volumes(&state, &name.stack, &wanted)?,
         logins: logins(&request, &wanted)?,
         expected: ExpectedService::Absent,
         replicas: None,
@@ -104,7 +104,9 @@ pub(super) async fn update(context: &Context, mut request: ApiRequest, id: &str)
         }
         Some(other) => return Err(bad_request(format!("unrecognized rollback option {other}"))),
     }
-    let wanted = read(&mut request).await?;
+    let mut wanted = read(&mut request).await?;
+    let shown = describe::task_template(&state, name.namespace(), &service.spec);
+    round_trip::restore(&mut wanted.task_template, &shown, request.version);
     if wanted.name != name.full() || ServiceName::parse(&wanted.name, &wanted.labels)? != name {
         return Err(EngineError::NotImplemented(
             "renaming services is not supported".into(),
@@ -118,9 +120,9 @@ pub(super) async fn update(context: &Context, mut request: ApiRequest, id: &str)
         _ => None,
     };
     let change = ServiceChange {
+        volumes: translate::volumes(&state, &name.stack, &wanted)?,
         name,
         spec,
-        volumes: translate::volumes(&state, &wanted)?,
         logins: logins(&request, &wanted)?,
         expected: ExpectedService::ChangedAt(service.updated_at),
         replicas,
@@ -225,6 +227,25 @@ fn steps<'a>(state: &'a State, name: &'a ServiceName) -> impl Iterator<Item = &'
         .filter(|spec| pre_start::is_step_of(spec, &name.service))
 }
 
+/// Declares the granted secrets or configs as external, except for the stack's own. The history
+/// keeps their contents from the last deployment, for a rollback.
+fn external(grants: &[FileGrant], is_own: impl Fn(&str) -> bool) -> BTreeMap<String, ContentSpec> {
+    let declaration = |grant: &FileGrant| {
+        let spec = ContentSpec {
+            name: grant.source.clone(),
+            external: true,
+            ..ContentSpec::default()
+        };
+        (grant.source.clone(), spec)
+    };
+    let others = grants.iter().filter(|grant| !is_own(&grant.source));
+    others.map(declaration).collect()
+}
+
+fn declares(contents: &BTreeMap<String, ContentSpec>, name: &str) -> bool {
+    contents.values().any(|it| it.name == name && !it.external)
+}
+
 /// Deploys one service without touching the rest of its stack. Returns the first revision that
 /// contains the change, and any warnings.
 async fn deploy(
@@ -233,25 +254,18 @@ async fn deploy(
     change: ServiceChange,
 ) -> Result<(u64, Vec<String>), EngineError> {
     let ServiceChange { name, spec, .. } = change;
-    let external = |grants: &[FileGrant]| {
-        let names = grants.iter().map(|grant| grant.source.clone());
-        names
-            .map(|name| {
-                let spec = ContentSpec {
-                    name: name.clone(),
-                    external: true,
-                    ..ContentSpec::default()
-                };
-                (name, spec)
-            })
-            .collect()
-    };
+    let last = history::deployments(state, &name.stack).last();
+    let file = last.map(|deployment| &deployment.definition);
     let record = state.stacks.get(&name.stack);
     let mut stack = Stack {
         name: name.stack.clone(),
         volumes: change.volumes,
-        secrets: external(&spec.container.secrets),
-        configs: external(&spec.container.configs),
+        secrets: external(&spec.container.secrets, |name| {
+            state.secrets.contains_key(name) && file.is_some_and(|it| declares(&it.secrets, name))
+        }),
+        configs: external(&spec.container.configs, |name| {
+            state.configs.contains_key(name) && file.is_some_and(|it| declares(&it.configs, name))
+        }),
         working_dir: record.map_or_else(String::new, |record| record.working_dir.clone()),
         config_files: record.map_or_else(Vec::new, |record| record.config_files.clone()),
         ..Stack::default()

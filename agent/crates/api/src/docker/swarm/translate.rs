@@ -33,10 +33,10 @@ use wharfie_model::service::{
 use wharfie_model::volume::VolumeSpec;
 
 use super::describe::{self, IMAGE_LABEL, SECRETS_DIRECTORY};
-use crate::docker::create::{self, DEFAULT_NETWORK, environment, text};
+use crate::docker::create::{self, DEFAULT_NETWORK, environment};
 use crate::docker::network_ids::predefined_id;
 use crate::docker::service_name::ServiceName;
-use crate::docker::{lookup, mounts};
+use crate::docker::{inspect, lookup, mounts};
 use crate::error::{EngineError, bad_request};
 
 /// Swarm's delay before a restart.
@@ -73,7 +73,9 @@ pub(crate) fn service(
     });
     spec.labels = own_labels(&wanted.labels);
     spec.force_update = template.force_update;
-    spec.placement = placement(&template.placement)?;
+    if changes.include(|service| &service.task_template.placement) {
+        spec.placement = placement(&template.placement)?;
+    }
     if changes.include(|service| &service.mode) {
         spec.mode = mode(&wanted.mode)?;
     }
@@ -123,18 +125,21 @@ pub(crate) fn service(
             config: driver.options,
         })?;
     }
-    check_ports(&spec)?;
+    if changes.include(|service| &service.endpoint_spec) {
+        check_ports(&spec)?;
+    }
     Ok(spec)
 }
 
 /// Returns a service's named volumes, which are created with it. As in Docker, a mount without
-/// options uses an existing volume as is.
+/// other options uses an existing volume as is: the stack does not become its owner.
 ///
 /// # Errors
 ///
 /// Returns [`EngineError::NotFound`], with Docker's message, for an unsupported volume driver.
 pub(crate) fn volumes(
     state: &State,
+    stack: &str,
     wanted: &SwarmService,
 ) -> Result<BTreeMap<String, VolumeSpec>, EngineError> {
     let mounts = wanted.task_template.container_spec.mounts.iter();
@@ -149,9 +154,13 @@ pub(crate) fn volumes(
                 driver.name
             )));
         }
-        let known = state.volumes.get(&mount.source);
-        let spec = match known.filter(|_| driver.options.is_empty()) {
-            Some(known) => known.spec.clone(),
+        let known = (state.volumes.get(&mount.source))
+            .filter(|known| driver.options.is_empty() || driver.options == known.spec.driver_opts);
+        let spec = match known {
+            Some(known) => VolumeSpec {
+                external: !known.removing && known.stack.as_deref() != Some(stack),
+                ..known.spec.clone()
+            },
             None => VolumeSpec {
                 name: mount.source.clone(),
                 driver: "local".to_owned(),
@@ -187,11 +196,22 @@ fn each<Docker: PartialEq, Own: Clone>(
     describe: impl Fn(&Own) -> Docker,
     translate: impl Fn(&Docker) -> Result<Own, EngineError>,
 ) -> Result<Vec<Own>, EngineError> {
-    let entry = |wanted: &Docker| match current.iter().find(|own| describe(own) == *wanted) {
-        Some(own) => Ok(own.clone()),
+    // Several entries can look the same, such as one port on two host addresses.
+    let mut unmatched: Vec<&Own> = current.iter().collect();
+    let entry = |wanted: &Docker| match unmatched.iter().position(|own| describe(own) == *wanted) {
+        Some(index) => Ok(unmatched.remove(index).clone()),
         None => translate(wanted),
     };
     wanted.iter().map(entry).collect()
+}
+
+/// Sets a field for which Docker's format cannot tell empty from unset. If the value is unchanged,
+/// the field keeps its meaning: `entrypoint: []` still overrides the image's entrypoint.
+fn set<T: Clone + Default + PartialEq>(own: &mut Option<T>, wanted: &T) {
+    let empty = T::default();
+    if own.as_ref().unwrap_or(&empty) != wanted {
+        *own = (*wanted != empty).then(|| wanted.clone());
+    }
 }
 
 fn invalid(field: &str, value: &str) -> EngineError {
@@ -227,20 +247,18 @@ fn container(
         let field = "TaskTemplate.ContainerSpec.Isolation";
         return Err(unsupported(field, &wanted.isolation));
     }
-    let words = |words: &Vec<String>| Some(words.clone()).filter(|words| !words.is_empty());
     // The docker CLI sends `nginx` back as `nginx:latest`, which must not replace the containers.
     let canonical = |image: &str| Some(image.parse::<Reference>().ok()?.canonical());
     if canonical(&own.image).is_none_or(|image| Some(image) != canonical(&wanted.image)) {
         own.image.clone_from(&wanted.image);
     }
     own.labels = own_labels(&wanted.labels);
-    own.entrypoint = words(&wanted.command);
-    own.command = words(&wanted.args);
-    let hostname = text(&wanted.hostname);
-    if hostname != own.hostname {
+    set(&mut own.entrypoint, &wanted.command);
+    set(&mut own.command, &wanted.args);
+    if own.hostname.as_ref() != Some(&wanted.hostname) {
         check_template(&wanted.hostname)?;
-        own.hostname = hostname;
     }
+    set(&mut own.hostname, &wanted.hostname);
     let environment = environment(&wanted.env);
     for (name, value) in &environment {
         if own.environment.get(name) != Some(value) {
@@ -248,8 +266,8 @@ fn container(
         }
     }
     own.environment = environment;
-    own.working_dir = text(&wanted.dir);
-    own.user = text(&wanted.user);
+    set(&mut own.working_dir, &wanted.dir);
+    set(&mut own.user, &wanted.user);
     own.group_add.clone_from(&wanted.groups);
     let privileges = wanted.privileges.clone().unwrap_or_default();
     if privileges.no_new_privileges != (own.security.no_new_privileges == Some(true)) {
@@ -258,7 +276,7 @@ fn container(
     own.security.disables_selinux =
         (privileges.selinux_context).is_some_and(|context| context.disable);
     own.init = wanted.init.unwrap_or_default();
-    own.stop_signal = text(&wanted.stop_signal);
+    set(&mut own.stop_signal, &wanted.stop_signal);
     own.tty = wanted.tty;
     own.stdin_open = wanted.open_stdin;
     own.read_only = wanted.read_only;
@@ -269,11 +287,12 @@ fn container(
     own.mounts = each(&wanted.mounts, &own.mounts, describe_mount, mount)?;
     mounts::check_targets(&own.mounts)?;
     own.stop_grace = wanted.stop_grace_period.map(Duration::from_nanos);
-    let healthcheck = wanted.healthcheck.as_ref();
-    own.healthcheck = healthcheck
-        .filter(|check| **check != HealthConfig::default())
-        .map(create::healthcheck)
-        .transpose()?;
+    if wanted.healthcheck != own.healthcheck.as_ref().map(inspect::health_config) {
+        own.healthcheck = (wanted.healthcheck.as_ref())
+            .filter(|check| **check != HealthConfig::default())
+            .map(create::healthcheck)
+            .transpose()?;
+    }
     own.extra_hosts = hosts(&wanted.hosts)?;
     let dns = wanted.dns_config.clone().unwrap_or_default();
     own.dns = (dns.nameservers.iter())
@@ -295,7 +314,10 @@ fn container(
         (limit.name.clone(), Ulimit { soft, hard })
     });
     own.ulimits = ulimits.collect();
-    own.oom_score_adj = wanted.oom_score_adj;
+    set(
+        &mut own.oom_score_adj,
+        &wanted.oom_score_adj.unwrap_or_default(),
+    );
     Ok(())
 }
 
@@ -477,26 +499,30 @@ fn resources(
     let wanted = wanted.cloned().unwrap_or_default();
     let limits = wanted.limits.unwrap_or_default();
     let reservations = wanted.reservations.unwrap_or_default();
-    let non_zero = |number: u64| Some(number).filter(|number| *number > 0);
     let millis = |field: &str, nano_cpus: u64| match nano_cpus {
         1..1_000_000 => Err(bad_request(format!(
             "invalid `{field}`: the minimum is 0.001 CPUs"
         ))),
-        nano_cpus => Ok(non_zero(nano_cpus / 1_000_000)),
+        nano_cpus => Ok(nano_cpus / 1_000_000),
     };
     let generic = reservations.generic_resources.into_iter();
-    Ok(Resources {
-        cpu_limit_millis: millis("Limits.NanoCPUs", limits.nano_cpus)?,
-        memory_limit: non_zero(limits.memory_bytes),
-        pids_limit: Some(limits.pids).filter(|pids| *pids != 0),
-        cpu_reservation_millis: millis("Reservations.NanoCPUs", reservations.nano_cpus)?,
-        memory_reservation: non_zero(reservations.memory_bytes),
-        generic_reservations: generic
-            .map(|resource| resource.discrete_resource_spec)
-            .map(|resource| (resource.kind, resource.value))
-            .collect(),
-        ..current.clone()
-    })
+    let mut own = current.clone();
+    set(
+        &mut own.cpu_limit_millis,
+        &millis("Limits.NanoCPUs", limits.nano_cpus)?,
+    );
+    set(&mut own.memory_limit, &limits.memory_bytes);
+    set(&mut own.pids_limit, &limits.pids);
+    set(
+        &mut own.cpu_reservation_millis,
+        &millis("Reservations.NanoCPUs", reservations.nano_cpus)?,
+    );
+    set(&mut own.memory_reservation, &reservations.memory_bytes);
+    own.generic_reservations = generic
+        .map(|resource| resource.discrete_resource_spec)
+        .map(|resource| (resource.kind, resource.value))
+        .collect();
+    Ok(own)
 }
 
 fn placement(wanted: &TaskPlacement) -> Result<Placement, EngineError> {
