@@ -492,9 +492,6 @@ volumes: {{data: {{driver_opts: {{type: none, o: bind, device: {}}}}}}}
     );
     host.compose("app", &file, "up -d").succeeds();
     host.wharfie("-p app stop").succeeds();
-    // This is what a reboot does.
-    let data = host.path("data/volumes/app_data/_data");
-    host.shell(&format!("umount {}", data.display())).succeeds();
     host.wharfie("container start app-web-1").succeeds();
     host.exec("app", "web", "ls /data/kept").succeeds();
     host.wharfie("-p app down -v").succeeds();

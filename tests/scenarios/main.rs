@@ -95,4 +95,5 @@ mod version_skew;
 mod view;
 mod volume_copies;
 mod volume_isolation;
+mod volume_mounts;
 mod watch;

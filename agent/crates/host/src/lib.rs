@@ -203,6 +203,7 @@ impl LinuxHost {
             warn!(%container, %error, "cannot keep the log of a removed container");
         }
         drivers.containers.remove(container).await?;
+        drivers.volumes.release(container).await;
         if volumes != AnonymousVolumes::Remove {
             return Ok(abandoned.map_or(Done::Ok, |replica| {
                 Done::Abandoned(replica.name, replica.created_at)
@@ -250,6 +251,7 @@ impl LinuxHost {
                 .insert(name, volume.map(|volume| volume.spec));
         }
         self.release_exited(&observed).await;
+        self.detach_unused_volumes(&observed);
         Ok(observed)
     }
 
@@ -313,6 +315,27 @@ impl LinuxHost {
                 warn!(container = %id, %error, "cannot delete the secrets of an exited container");
             }
         }
+    }
+
+    /// Unmounts the volumes of containers that ended while no agent was running.
+    fn detach_unused_volumes(&self, observed: &Observed) {
+        let volumes = &self.drivers.volumes;
+        for (id, _) in observed
+            .containers
+            .iter()
+            .filter(|(_, it)| it.phase.is_alive())
+        {
+            match self.drivers.containers.bind_sources(id) {
+                Ok(paths) => {
+                    volumes.acquire(id, paths.iter().filter_map(|it| volumes.containing(it)))
+                }
+                Err(error) => {
+                    warn!(container = %id, %error, "cannot read the mounts of a container: all volumes stay mounted while it runs");
+                    volumes.acquire(id, observed.volumes.keys().map(String::as_str));
+                }
+            }
+        }
+        volumes.detach_all_unused(observed.volumes.keys().cloned());
     }
 
     /// Lowers the MTU of containers that were started before the network had a tunnel.

@@ -142,6 +142,7 @@ impl LinuxHost {
     pub(super) async fn write_bundle(&self, run: &Run, image: &Image) -> Result<(), OpError> {
         let run = &self.complete(run);
         let (drivers, spec, id) = (&self.drivers, &run.task.spec, &run.task.container);
+        let _guards = Vec::from_iter(spec.named_volumes().map(|name| drivers.volumes.guard(name)));
         let defaults = Self::image_defaults(image);
         let layers = drivers.images.layers(image);
         let accounts = UserFiles::from_layers(&layers)?;

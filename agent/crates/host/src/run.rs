@@ -68,11 +68,23 @@ fn check_joins(run: &Run) -> Result<(), OpError> {
 
 impl LinuxHost {
     pub(super) async fn start(&self, run: &Run) -> Result<Done, OpError> {
+        let (volumes, id) = (&self.drivers.volumes, &run.task.container);
+        volumes.acquire(id, run.task.spec.named_volumes());
+        let started = self.mount_and_start(run).await;
+        if started.is_err() {
+            volumes.release(id).await;
+        }
+        started
+    }
+
+    async fn mount_and_start(&self, run: &Run) -> Result<Done, OpError> {
         let task = &run.task;
         check_joins(run)?;
         self.check_volume_sources(run).await?;
         let image = self.image(run).await?;
-        // A restore since the container was prepared has unmounted its subpaths.
+        // Subpaths and `driver_opts` may have been unmounted since the container was prepared. A new
+        // tmpfs needs the files of the image again.
+        let has_device = run.volumes.iter().any(|volume| !volume.is_plain());
         let has_subpath = task.spec.mounts.iter().any(|mount| {
             matches!(
                 mount.source,
@@ -82,7 +94,7 @@ impl LinuxHost {
                 }
             )
         });
-        if !task.joins.is_empty() || has_subpath {
+        if !task.joins.is_empty() || has_subpath || has_device {
             self.write_bundle(run, &image).await?;
         } else {
             // An abandoned restore must not replace the data from now on.
@@ -385,6 +397,7 @@ impl LinuxHost {
         self.drivers.dns.stop(container).await;
         let disconnected = self.drivers.networks.disconnect(container).await;
         let wiped = self.drivers.secrets.remove(container).await;
+        self.drivers.volumes.release(container).await;
         disconnected?;
         wiped.map_err(OpError::from)
     }

@@ -287,15 +287,17 @@ impl LinuxHost {
         Ok(Some(Arc::new(names)))
     }
 
-    /// Mounts the `driver_opts` and subpaths of the volumes from `volumes_from`. After a reboot,
-    /// nothing else does if their source stays stopped or is gone.
+    /// Mounts the `driver_opts` and subpaths of the volumes from `volumes_from`. Nothing else
+    /// does if their source stays stopped or is gone.
     pub(super) async fn attach_borrowed(&self, run: &Run) -> Result<(), OpError> {
         if run.task.spec.volumes_from.is_empty() {
             return Ok(());
         }
         for mount in self.recorded_mounts(&run.task.container).await? {
             if let ResolvedSource::Host { path, .. } = &mount.source {
-                self.drivers.volumes.reattach(path).await?;
+                let volumes = &self.drivers.volumes;
+                volumes.acquire(&run.task.container, volumes.containing(path));
+                volumes.reattach(path).await?;
             }
         }
         Ok(())

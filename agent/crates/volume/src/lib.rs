@@ -13,12 +13,13 @@
 //! |---|---|---|
 //! | [`options`] | translates `driver_opts` to arguments of mount(2) | yes |
 //! | [`mounts`] | mounts and unmounts, based on the kernel's mount table | |
+//! | [`users`] | unmounts a volume after its last user | |
 //! | [`by_name`] | tracks the containers that mount an anonymous volume by its name | |
 //! | [`populate`] | populates a new volume from an image | |
 //! | [`staging`] | replaces the data of a volume atomically | |
 //! | [`secret`] | the files of secrets and configs | |
 //!
-//! This crate never counts references: the caller knows which containers use a volume.
+//! The caller decides whether a volume may be removed or replaced.
 //!
 //! # Example
 //!
@@ -66,10 +67,12 @@ mod mounts;
 mod options;
 mod populate;
 mod staging;
+mod users;
 
 pub use abandoned::Replica;
 pub use by_name::MountByName;
 pub use staging::{StagedVolume, install_restored};
+pub use users::MountGuard;
 
 /// The record of a volume, as stored in `volume.json`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -156,6 +159,7 @@ pub struct Volumes {
     /// Serializes work on each volume's data, which may wait for a server. Acquired before
     /// `change_lock`.
     data_locks: Arc<Mutex<BTreeMap<String, Weak<DataLock>>>>,
+    users: Arc<parking_lot::Mutex<users::Users>>,
 }
 
 /// A lock that counts how many times the volume is attached while someone holds a reference to it.
@@ -186,6 +190,7 @@ impl Volumes {
             root: root.into(),
             change_lock: Arc::default(),
             data_locks: Arc::default(),
+            users: Arc::default(),
         };
         for (name, stored) in volumes.read_all()? {
             if let (None, Err(error)) = (stored, volumes.read(&name)) {
@@ -260,7 +265,8 @@ impl Volumes {
     /// Mounts the volume's `driver_opts`, if it has any, and returns the directory to bind-mount
     /// into the container.
     ///
-    /// `subpath` must exist in the volume, and its links must not escape the volume.
+    /// `subpath` must exist in the volume, and its links must not escape the volume. Call
+    /// [`Self::acquire`] or [`Self::guard`] first, or the mounts may be removed at any time.
     pub async fn attach(&self, name: &str, subpath: Option<&str>) -> Result<PathBuf, VolumeError> {
         let subpath = subpath.map(str::to_owned);
         *self.data_lock(name).await.lock().await += 1;

@@ -5,10 +5,11 @@ use std::fs;
 use std::io;
 use std::net::ToSocketAddrs;
 use std::os::fd::OwnedFd;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use nix::errno::Errno;
-use nix::fcntl::{AT_FDCWD, OFlag, OpenHow, ResolveFlag, openat2};
+use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 use nix::mount::{MntFlags, MsFlags, umount2};
 use wharfie_model::sha256::Sha256;
 use wharfie_sys::proc::{descriptor_path, mount_table};
@@ -17,13 +18,19 @@ use wharfie_sys::{durable, if_exists};
 use super::options::MountOptions;
 use super::{VolumeError, io_error};
 
+/// The directory of a volume that has the mount points of its subpaths.
+pub(super) const SUBPATHS: &str = "subpaths";
 /// The extension of the file next to a subpath's mount point that contains the subpath.
 const SUBPATH_RECORD: &str = "path";
 
-/// Mounts a file system at the data directory, unless one is mounted there.
+/// Mounts a file system at the data directory, unless it is mounted there.
 pub(super) fn mount(options: &MountOptions, data: &Path) -> Result<(), VolumeError> {
     if mounted_below(data)?.iter().any(|path| path == data) {
-        return Ok(());
+        let is_bind = options.flags.contains(MsFlags::MS_BIND);
+        if !is_bind || !is_outdated(data, Path::new(&options.device)) {
+            return Ok(());
+        }
+        detach_below(data)?;
     }
     let text = resolve_nfs_address(options).map_err(io_error("resolve the server of", data))?;
     let mount = |flags| {
@@ -44,6 +51,13 @@ pub(super) fn mount(options: &MountOptions, data: &Path) -> Result<(), VolumeErr
         mount(options.flags | MsFlags::MS_REMOUNT).map_err(failed)?;
     }
     Ok(())
+}
+
+/// Returns whether the source of a bind mount is known to be another file by now. Containers overlap
+/// during an update, so a mount may never be unused.
+fn is_outdated(mount_point: &Path, source: &Path) -> bool {
+    let identity = |path| fs::metadata(path).map(|it| (it.dev(), it.ino())).ok();
+    identity(source).is_some_and(|current| identity(mount_point) != Some(current))
 }
 
 /// Resolves the hostname in `addr=`, since the kernel's NFS client only accepts addresses.
@@ -83,16 +97,25 @@ pub(super) fn bind_subpath(
     })?;
     let mut name = hex::encode(Sha256::digest(subpath));
     name.truncate(16);
-    let mount_point = volume.join("subpaths").join(name);
-    if mounted_below(&mount_point)?.contains(&mount_point) {
-        return Ok(mount_point);
-    }
+    let mount_point = volume.join(SUBPATHS).join(name);
     let source = descriptor_path(&opened);
+    if mounted_below(&mount_point)?.contains(&mount_point) {
+        if !is_outdated(&mount_point, &source) {
+            return Ok(mount_point);
+        }
+        detach_below(&mount_point)?;
+    }
     let mount = || {
         if fs::metadata(&source)?.is_dir() {
+            if mount_point.is_file() {
+                fs::remove_file(&mount_point)?;
+            }
             fs::create_dir_all(&mount_point)?;
         } else {
-            fs::create_dir_all(volume.join("subpaths"))?;
+            if mount_point.is_dir() {
+                fs::remove_dir(&mount_point)?;
+            }
+            fs::create_dir_all(volume.join(SUBPATHS))?;
             fs::File::create(&mount_point)?;
         }
         let record = mount_point.with_extension(SUBPATH_RECORD);
@@ -115,7 +138,7 @@ pub(super) fn bind_subpath(
 /// Returns the subpath for which [`bind_subpath`] has returned this mount point, or `None` for any
 /// other path.
 pub(super) fn subpath_at(volume: &Path, mount_point: &Path) -> Result<Option<String>, VolumeError> {
-    if mount_point.parent() != Some(volume.join("subpaths").as_path()) {
+    if mount_point.parent() != Some(volume.join(SUBPATHS).as_path()) {
         return Ok(None);
     }
     let record = mount_point.with_extension(SUBPATH_RECORD);
@@ -125,8 +148,8 @@ pub(super) fn subpath_at(volume: &Path, mount_point: &Path) -> Result<Option<Str
 /// Copies the records of [`bind_subpath`] to the directory that replaces a volume's directory, so
 /// that the mount points which containers have recorded can be mounted again.
 pub(super) fn copy_subpath_records(volume: &Path, successor: &Path) -> io::Result<()> {
-    let copies = successor.join("subpaths");
-    for entry in if_exists::entries(volume.join("subpaths"))? {
+    let copies = successor.join(SUBPATHS);
+    for entry in if_exists::entries(volume.join(SUBPATHS))? {
         let record = entry.path();
         if record.extension().is_some_and(|it| it == SUBPATH_RECORD) {
             fs::create_dir_all(&copies)?;
@@ -159,6 +182,15 @@ pub(super) fn open_beneath(directory: &Path, path: &Path) -> io::Result<OwnedFd>
 
 /// Unmounts everything at or under a directory, in reverse mount order.
 pub(super) fn unmount_below(directory: &Path) -> Result<(), VolumeError> {
+    unmount_with(directory, MntFlags::empty())
+}
+
+/// Like [`unmount_below`], but also succeeds while a process has files open there.
+pub(super) fn detach_below(directory: &Path) -> Result<(), VolumeError> {
+    unmount_with(directory, MntFlags::MNT_DETACH)
+}
+
+fn unmount_with(directory: &Path, flags: MntFlags) -> Result<(), VolumeError> {
     let mounted = mounted_below(directory)?;
     // A bind mount is a peer of its source, so unmounting what the host has mounted under it would
     // also unmount the original.
@@ -171,7 +203,7 @@ pub(super) fn unmount_below(directory: &Path) -> Result<(), VolumeError> {
         }
     }
     for path in mounted.iter().rev() {
-        match umount2(path, MntFlags::UMOUNT_NOFOLLOW) {
+        match umount2(path, flags | MntFlags::UMOUNT_NOFOLLOW) {
             Ok(()) => {}
             Err(Errno::EBUSY) => return Err(VolumeError::Busy { path: path.clone() }),
             Err(errno) => return Err(io_error("unmount", path)(errno.into())),
@@ -186,15 +218,11 @@ pub(super) fn unmount_below(directory: &Path) -> Result<(), VolumeError> {
 
 /// Returns the mount points at or under a directory, in mount order.
 fn mounted_below(directory: &Path) -> Result<Vec<PathBuf>, VolumeError> {
-    // The mount table has paths with all links resolved.
-    let directory = match openat2(
-        AT_FDCWD,
-        directory,
-        OpenHow::new().flags(OFlag::O_PATH | OFlag::O_CLOEXEC),
-    ) {
-        Ok(open) => mount_table::real_path(open).map_err(io_error("read", directory))?,
-        Err(Errno::ENOENT) => return Ok(Vec::new()),
-        Err(errno) => return Err(io_error("open", directory)(errno.into())),
+    // The mount table has paths with all links resolved. The path of a descriptor would not do: it
+    // gets a suffix once the source of a bind mount is deleted.
+    let resolved = if_exists::found(fs::canonicalize(directory));
+    let Some(directory) = resolved.map_err(io_error("open", directory))? else {
+        return Ok(Vec::new());
     };
     let table = mount_table::read().map_err(io_error("read", Path::new(mount_table::PATH)))?;
     Ok(table

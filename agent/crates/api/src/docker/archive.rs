@@ -51,7 +51,7 @@ const PATH_STAT: HeaderName = HeaderName::from_static("x-docker-container-path-s
 /// `HEAD /containers/{id}/archive?path=`
 pub(crate) async fn head(context: &Context, request: &ApiRequest, id: &str) -> ApiResult {
     let container = lookup::container(&context.state(), id)?;
-    AttachedVolumes::of(context, &container.id).await?;
+    let _volumes = AttachedVolumes::of(context, &container.id).await?;
     let stat = path_stat(context, &container.id, path_param(request)?).await?;
     let mut response = Response::new(Body::empty());
     set_stat(&mut response, &stat)?;

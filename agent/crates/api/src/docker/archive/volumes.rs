@@ -9,6 +9,7 @@ use wharfie_host::has_outdated_mounts;
 use wharfie_model::id::ContainerId;
 use wharfie_model::task::Task;
 use wharfie_sys::if_exists;
+use wharfie_volume::MountGuard;
 
 use crate::Context;
 use crate::error::EngineError;
@@ -18,10 +19,11 @@ type Identity = Option<(u64, u64)>;
 
 /// The name of each volume of a container, with the directory that the container mounts.
 #[derive(Default)]
-pub(super) struct AttachedVolumes(Vec<(String, PathBuf, Identity)>);
+#[must_use]
+pub(super) struct AttachedVolumes(Vec<(String, PathBuf, Identity, MountGuard)>);
 
 impl AttachedVolumes {
-    /// Mounts the `driver_opts` and subpaths that a reboot or a restore has unmounted. Fails if a
+    /// Mounts the `driver_opts` and subpaths for as long as the result lives. Fails if a
     /// volume is no longer on this node.
     pub(super) async fn of(context: &Context, id: &ContainerId) -> Result<Self, EngineError> {
         let (volumes, mut attached) = (&context.volumes, Vec::new());
@@ -29,20 +31,21 @@ impl AttachedVolumes {
             let Some(name) = volumes.containing(&source).map(str::to_owned) else {
                 continue;
             };
+            let guard = volumes.guard(&name);
             // Attaching a volume cancels its restore, and a plain directory does not need it.
             let is_plain = (volumes.inspect(&name).await).is_ok_and(|it| it.spec.is_plain());
             if source != volumes.data_path(&name) || !is_plain {
                 volumes.reattach(&source).await?;
             }
             let identity = identity(&source).await?;
-            attached.push((name, source, identity));
+            attached.push((name, source, identity, guard));
         }
         Ok(Self(attached))
     }
 
     /// Fails if a restore or a move has deleted the data in the meantime.
     pub(super) async fn check_unchanged(&self) -> Result<(), EngineError> {
-        for (name, source, before) in &self.0 {
+        for (name, source, before, _) in &self.0 {
             if identity(source).await? != *before {
                 return Err(EngineError::Conflict(format!(
                     "volume {name} was restored, moved or removed during the copy: copy the files again"

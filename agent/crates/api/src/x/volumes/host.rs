@@ -57,6 +57,7 @@ pub(super) async fn read(
     name: &str,
     request: ReadRequest,
 ) -> Result<Chunks, EngineError> {
+    let guards = Vec::from_iter(name.split(',').map(|name| context.volumes.guard(name)));
     let mut sources = Vec::new();
     for name in name.split(',') {
         let root = if sources.is_empty() {
@@ -79,6 +80,7 @@ pub(super) async fn read(
     let name = name.to_owned();
     tasks::spawn(async move {
         let mut error = pack(sources, appends, &chunk_tx).await.err();
+        drop(guards);
         // A resumed container is the better explanation of a changed file.
         error = quiet.check_still_paused().err().or(error);
         if let Some(resumed) = quiet.end()
