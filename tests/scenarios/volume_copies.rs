@@ -492,3 +492,18 @@ fn an_interrupted_move_keeps_the_volumes_of_a_container_together() {
     assert_eq!(node(), "node1\n");
     host.exec("app", "db", "test -s /wal/blob").succeeds();
 }
+
+/// GNU tar 1.34 stores the second occurrence as a hard link to itself.
+#[test]
+fn an_archive_that_lists_a_file_twice_is_restored() {
+    let host = Host::new();
+    let archive = host.path("twice.tar").display().to_string();
+    host.shell(&format!("tar -cf {archive} -C /etc group group"))
+        .succeeds();
+    host.wharfie(&format!("volume restore data {archive}"))
+        .succeeds();
+    let restored = host.path("data/volumes/data/_data/group");
+    host.shell(&format!("cmp /etc/group {}", restored.display()))
+        .succeeds();
+    host.wharfie("volume rm data").succeeds();
+}

@@ -285,6 +285,12 @@ fn unpack_entry(
         parent: parent_directory.as_fd(),
         name: file_name(&path).map_err(write_error)?,
     };
+    // GNU tar 1.34 stores a file that it is given twice as a link to itself.
+    if let TarKind::HardLink { target } = &entry.kind
+        && entry_path(destination, target, entry)? == path
+    {
+        return child.stat().map(drop).map_err(write_error);
+    }
     let is_file = matches!(entry.kind, TarKind::File { .. });
     let exists = !is_file && remove_existing(child, entry, options)? == Existing::Directory;
     if exists && (!options.changes_directories || content.is_parent()) {
