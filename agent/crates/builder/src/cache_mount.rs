@@ -123,7 +123,7 @@ impl CacheMounts {
         for (unused, path) in caches.into_iter().rev() {
             if !counts.contains_key(&path) && unused >= age && freed < enough {
                 let size = disk_usage::tree(&path);
-                if fs::remove_dir_all(&path).is_ok() {
+                if wharfie_sys::tree::remove(&path).is_ok() {
                     freed += size;
                 }
             }

@@ -77,7 +77,7 @@ impl Sandboxes {
         let directory = root.join("containers");
         let (containers, exit_event_rx) = config.containers.beside(&directory, &exec_root).await?;
         let temporary = root.join("tmp");
-        let _ = std::fs::remove_dir_all(&temporary);
+        let _ = wharfie_sys::tree::remove(&temporary);
         std::fs::create_dir_all(&temporary).map_err(|source| ContainerError::Io {
             action: "create",
             path: temporary.clone(),

@@ -53,7 +53,7 @@ impl ContentStore {
         };
         let tmp = store.root.join("tmp");
         if tmp.exists() {
-            fs::remove_dir_all(&tmp).map_err(|error| failed("empty", &tmp, error))?;
+            wharfie_sys::tree::remove(&tmp).map_err(|error| failed("empty", &tmp, error))?;
         }
         for directory in [
             store.root.clone(),
@@ -447,7 +447,7 @@ fn remove_layer(path: &Path) -> io::Result<()> {
     let removed = path.with_extension("removed");
     // On a full disk even a rename can fail.
     let is_renamed = fs::rename(path, &removed).is_ok();
-    fs::remove_dir_all(if is_renamed { &removed } else { path })
+    wharfie_sys::tree::remove(if is_renamed { &removed } else { path })
 }
 
 fn warn_unless_removed(path: &Path, outcome: io::Result<()>) {

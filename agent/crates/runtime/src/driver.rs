@@ -725,7 +725,7 @@ pub(super) fn make_overlay_directories(directory: &Path) -> Result<(), Container
 }
 
 fn remove_all(path: &Path) -> Result<(), ContainerError> {
-    match fs::remove_dir_all(path) {
+    match wharfie_sys::tree::remove(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             Err(io_error("delete", path)(error))
         }

@@ -46,4 +46,5 @@ pub mod rolling_log;
 pub mod tasks;
 pub mod time_format;
 pub mod tls_files;
+pub mod tree;
 pub mod xattrs;

@@ -592,7 +592,7 @@ fn checked(name: &str) -> Result<&str, VolumeError> {
 /// Unmounts everything under a directory, and deletes it.
 fn delete(path: &Path) -> Result<(), VolumeError> {
     mounts::unmount_below(path)?;
-    match fs::remove_dir_all(path) {
+    match wharfie_sys::tree::remove(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             Err(io_error("remove", path)(error))
         }
