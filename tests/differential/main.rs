@@ -6,6 +6,7 @@ mod build;
 mod compose;
 mod container;
 mod engine;
+mod filters;
 mod intended;
 mod mounts;
 mod probe;

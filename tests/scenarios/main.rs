@@ -81,6 +81,7 @@ mod settings;
 mod sick_nodes;
 mod spread;
 mod storage;
+mod stuck_removals;
 mod swarm;
 mod swarm_round_trip;
 mod templates;

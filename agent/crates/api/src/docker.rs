@@ -24,6 +24,7 @@ pub(super) mod attach;
 pub(super) mod build;
 pub(super) mod commit;
 pub(crate) mod container_details;
+mod container_filters;
 pub(super) mod containers;
 mod content_kind;
 pub(super) mod create;

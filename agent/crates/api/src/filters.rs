@@ -22,6 +22,8 @@ impl From<BTreeMap<String, Vec<String>>> for Filters {
 }
 
 impl Filters {
+    pub(crate) const BOOLEANS: [&str; 4] = ["true", "1", "false", "0"];
+
     /// Parses the parameter. `known` lists the supported keys.
     ///
     /// # Errors
@@ -80,11 +82,16 @@ impl Filters {
     ///
     /// Returns [`EngineError::BadRequest`] for a value that is not in `allowed`.
     pub(crate) fn check_values(&self, key: &str, allowed: &[&str]) -> Result<(), EngineError> {
-        match self
-            .values(key)
-            .iter()
-            .find(|value| !allowed.contains(&value.as_str()))
-        {
+        self.check(key, |value| allowed.contains(&value))
+    }
+
+    /// Like [`Self::check_values`], for any kind of value.
+    pub(crate) fn check(
+        &self,
+        key: &str,
+        is_valid: impl Fn(&str) -> bool,
+    ) -> Result<(), EngineError> {
+        match self.values(key).iter().find(|value| !is_valid(value)) {
             Some(value) => Err(EngineError::BadRequest(format!(
                 "invalid filter '{key}={value}'"
             ))),

@@ -69,6 +69,7 @@ mod server;
 mod socket;
 mod sorted;
 mod startup;
+mod stuck_removal;
 mod typed;
 pub mod ui;
 mod upload;

@@ -1,6 +1,5 @@
 //! `GET /containers/json`, `GET /containers/{id}/json`, `POST /containers/create`.
 
-use std::cmp::Ordering;
 use std::path::Path;
 
 use http::StatusCode;
@@ -22,17 +21,17 @@ use wharfie_sys::clock::wall_time;
 use wharfie_sys::tasks;
 
 use super::container_details::{self, Sizes, phase_of};
+use super::container_filters;
 use super::create::{self, CreateEnv, service};
 use super::data_checks;
 use super::inspect::{self, View};
 use super::lifecycle;
 use super::lookup::{self, ContainerRef};
-use super::phase::{Phase, known_health, shown_exit_code};
+use super::phase::Phase;
 use super::service_name::ServiceName;
 use super::volumes;
 use crate::Context;
 use crate::error::{EngineError, bad_request};
-use crate::filters::Filters;
 use crate::request::ApiRequest;
 use crate::response;
 use crate::response::ApiResult;
@@ -40,16 +39,9 @@ use crate::rootless;
 use crate::sorted::Sorted;
 use crate::version;
 
-const FILTERS: [&str; 15] = [
-    "ancestor", "before", "exited", "expose", "health", "id", "is-task", "label", "label!", "name",
-    "network", "publish", "since", "status", "volume",
-];
-
 /// `GET /containers/json`
 pub(crate) async fn list(context: &Context, request: &ApiRequest) -> ApiResult {
-    let filters = Filters::read(&request.params, &FILTERS)?;
-    filters.check_values("status", &Phase::NAMES)?;
-    filters.check_values("health", &["starting", "healthy", "unhealthy", "none"])?;
+    let filters = container_filters::read(context, request)?;
     let names = filters.names()?;
     let limit = request
         .params
@@ -57,10 +49,7 @@ pub(crate) async fn list(context: &Context, request: &ApiRequest) -> ApiResult {
         .and_then(|limit| usize::try_from(limit).ok())
         .filter(|limit| *limit > 0);
     // These parameters include stopped containers, as in Docker.
-    let all = request.params.flag("all")
-        || filters.has("status")
-        || filters.has("exited")
-        || limit.is_some();
+    let all = request.params.flag("all") || filters.has("status") || limit.is_some();
     let state = context.state();
     let mut containers = lookup::containers(&state);
     // Only Docker Compose filters by this label. Given two containers for one replica, it might
@@ -94,7 +83,7 @@ pub(crate) async fn list(context: &Context, request: &ApiRequest) -> ApiResult {
         if !all && !view.phase.has_processes() && view.phase != Phase::Restarting {
             continue;
         }
-        if !matches(context, &filters, &view) {
+        if !container_filters::matches(context, &filters, &view) {
             continue;
         }
         let mut row = inspect::summary(&view);
@@ -181,76 +170,6 @@ fn container_view<'a>(
     }
 }
 
-fn matches(context: &Context, filters: &Filters, view: &View<'_>) -> bool {
-    let View {
-        state,
-        container,
-        phase,
-        ..
-    } = *view;
-    let spec = &container.definition;
-    let task = &container.task;
-    let exit_code = container
-        .last_ended_run(state)
-        .map_or(0, |run| shown_exit_code(run));
-    let health = known_health(state, task).unwrap_or("none");
-    let is_on_network = |filter: &str| {
-        task.attachments
-            .iter()
-            .filter_map(|attachment| state.networks.get(&attachment.network))
-            .any(|network| network.spec.name == filter || network.id.as_str() == filter)
-    };
-    let has_volume = |filter: &str| {
-        inspect::mount_rows(view).iter().any(|mount| {
-            let source = if mount.name.is_empty() {
-                &mount.source
-            } else {
-                &mount.name
-            };
-            mount.destination == filter || source == filter
-        }) || task.status.borrowed().any(|name| name == filter)
-    };
-    let has_image = |filter: &str| {
-        spec.image == filter
-            || view.details.image.as_ref().is_some_and(|image| {
-                let named = context.images.resolve(filter);
-                named.is_ok_and(|named| named.id.to_string() == image.id)
-            })
-    };
-    let publishes = |filter: &str| {
-        let port = filter
-            .split(['/', '-'])
-            .next()
-            .and_then(|port| port.parse::<u16>().ok());
-        spec.ports
-            .iter()
-            .any(|published| port == Some(published.target))
-    };
-    let compare_age = |key: &str, expected: Ordering| {
-        filters.any(key, |other| {
-            lookup::container(state, other).is_ok_and(|other| {
-                let created_at = task.container_created_at;
-                created_at.cmp(&other.task.container_created_at) == expected
-            })
-        })
-    };
-    filters.match_labels(&view.labels)
-        && filters.any("id", |filter| container.id.as_str().starts_with(filter))
-        && filters.any("status", |filter| phase.listed(state, task) == filter)
-        && filters.any("exited", |filter| {
-            phase == Phase::Exited && filter == exit_code.to_string()
-        })
-        && filters.any("health", |filter| health == filter)
-        && filters.any("network", is_on_network)
-        && filters.any("volume", has_volume)
-        && filters.any("ancestor", has_image)
-        && filters.any("publish", publishes)
-        && filters.any("expose", publishes)
-        && filters.any("is-task", |filter| filter == "false")
-        && compare_age("before", Ordering::Less)
-        && compare_age("since", Ordering::Greater)
-}
-
 /// `POST /containers/create`
 pub(crate) async fn create(context: &Context, mut request: ApiRequest) -> ApiResult {
     let name = request
@@ -309,6 +228,9 @@ pub(crate) async fn create(context: &Context, mut request: ApiRequest) -> ApiRes
     let anonymous_volumes = data_checks::anonymous_mounts(context, &spec).await?;
     data_checks::check_replacement(context, name.as_deref(), &spec, &image).await?;
     data_checks::check_project_paths(context, &spec)?;
+    for name in spec.container.named_volumes() {
+        volumes::wait_for_removal(context, name).await?;
+    }
     create_described_volumes(context, &body).await?;
     let mut warnings = create::warnings(&body.host_config);
     warnings.extend(log_receiver_warning(context, &spec).await);

@@ -56,6 +56,17 @@ pub(crate) fn list(context: &Context, request: &ApiRequest) -> ApiResult {
         "until",
     ];
     let filters = Filters::read(&request.params, &known_filters)?;
+    filters.check_values("dangling", &Filters::BOOLEANS)?;
+    filters.check("until", |time| {
+        time_format::parse(time, wall_time()).is_some()
+    })?;
+    for other in filters
+        .values("before")
+        .iter()
+        .chain(filters.values("since"))
+    {
+        context.images.resolve(other)?;
+    }
     let state = context.state();
     let created_at_of = |name: &str| {
         let image = context.images.resolve(name).ok()?;

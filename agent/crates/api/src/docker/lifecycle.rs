@@ -17,6 +17,7 @@ use wharfie_model::id::{ContainerId, TaskId};
 use wharfie_model::node::NodeState;
 use wharfie_model::service::ServiceMode;
 use wharfie_model::task::{DesiredState, StopRequest, Task, TaskState};
+use wharfie_node::host::ObjectRef;
 use wharfie_runtime::spec::parse_signal;
 
 use super::container_details::{phase, phase_of};
@@ -26,6 +27,7 @@ use crate::error::{EngineError, bad_request};
 use crate::request::ApiRequest;
 use crate::response;
 use crate::response::ApiResult;
+use crate::stuck_removal;
 use crate::{Context, proxy};
 
 /// Timeout for a new container to become ready, which includes populating its volumes from the
@@ -270,7 +272,10 @@ pub(super) async fn remove(
         Some(_) if state.version < revision => None,
         Some(_) => node_error(context, state, id).map(Err),
     };
-    wait_for_state(context, is_gone).await?
+    tokio::select! {
+        outcome = wait_for_state(context, is_gone) => outcome?,
+        error = stuck_removal::detect(context, ObjectRef::Container(id.clone())) => Err(error),
+    }
 }
 
 /// Fails if the container is on an unresponsive remote node, where its state is unknown and cannot

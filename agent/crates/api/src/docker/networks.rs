@@ -44,6 +44,8 @@ pub(crate) fn list(context: &Context, request: &ApiRequest) -> ApiResult {
         "dangling", "driver", "id", "label", "label!", "name", "scope", "type",
     ];
     let filters = Filters::read(&request.params, &known_filters)?;
+    filters.check_values("dangling", &Filters::BOOLEANS)?;
+    filters.check_values("type", &["builtin", "custom"])?;
     let names = filters.names()?;
     let state = context.state();
     let matches = |row: &NetworkInspect| {

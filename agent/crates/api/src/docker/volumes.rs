@@ -15,6 +15,7 @@ use wharfie_model::id::ContainerId;
 use wharfie_model::task::{DesiredState, Task};
 use wharfie_model::time::Timestamp;
 use wharfie_model::volume::{Volume, VolumeSpec, is_generated_name};
+use wharfie_node::host::ObjectRef;
 use wharfie_sys::time_format;
 use wharfie_volume::StoredVolume;
 
@@ -28,6 +29,7 @@ use crate::request::ApiRequest;
 use crate::response;
 use crate::response::ApiResult;
 use crate::sorted::Sorted;
+use crate::stuck_removal;
 
 /// A volume in a list.
 pub(super) struct VolumeRow {
@@ -76,6 +78,7 @@ impl VolumeRow {
 pub(crate) async fn list(context: &Context, request: &ApiRequest) -> ApiResult {
     let known_filters = ["dangling", "driver", "label", "label!", "name"];
     let filters = Filters::read(&request.params, &known_filters)?;
+    filters.check_values("dangling", &Filters::BOOLEANS)?;
     let names = filters.names()?;
     let state = context.state();
     let rows = all(context, &state).await?;
@@ -230,6 +233,7 @@ pub(super) async fn ensure(
         let text = format!("create {name}: invalid option: \"{option}\"");
         return Err(bad_request(text));
     }
+    wait_for_removal(context, name).await?;
     if !all(context, &context.state()).await?.contains_key(name) {
         let spec = VolumeSpec {
             name: name.to_owned(),
@@ -266,11 +270,19 @@ pub(super) async fn remove(context: &Context, name: &str) -> Result<(), EngineEr
     let command = Command::RemoveVolume {
         name: name.to_owned(),
     };
-    context.command(command).await?;
-    wait_for_state(context, |state| {
-        (!state.volumes.contains_key(name)).then_some(())
-    })
-    .await
+    let revision = context.command(command).await?.revision;
+    wait_for_state(context, |state| (state.version >= revision).then_some(())).await?;
+    wait_for_removal(context, name).await
+}
+
+/// Waits until a removal of the volume has ended, if one is in progress. A new volume may have the
+/// name by then.
+pub(super) async fn wait_for_removal(context: &Context, name: &str) -> Result<(), EngineError> {
+    let has_ended = |state: &State| state.volumes.get(name).is_none_or(|it| !it.removing);
+    tokio::select! {
+        outcome = wait_for_state(context, |state| has_ended(state).then_some(())) => outcome,
+        error = stuck_removal::detect(context, ObjectRef::Volume(name.to_owned())) => Err(error),
+    }
 }
 
 /// Checks that the volume is not in use through `volumes_from`. Such a container keeps its mounts

@@ -377,6 +377,10 @@ described_endpoints! {
         StackActivity { name } = GET "/x/host/stacks/{name}",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,
             request: Empty, response: Lines<NodeActivity>;
+        /// Returns the last error of each object whose operation this host is retrying.
+        Errors = GET "/x/host/errors",
+            state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,
+            request: Empty, response: Json<BTreeMap<String, String>>;
         /// Reports what this host has at the given paths.
         Paths = POST "/x/host/paths",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,

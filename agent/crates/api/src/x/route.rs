@@ -13,6 +13,7 @@ use crate::endpoint::body::Json;
 use crate::endpoint::{DataEndpoint, HostEndpoint, StackEndpoint, ViewEndpoint};
 use crate::request::ApiRequest;
 use crate::response::ApiResult;
+use crate::stuck_removal;
 use crate::typed::dispatch;
 
 pub(crate) async fn stack(
@@ -110,6 +111,7 @@ pub(crate) async fn host(
         E::Events => events::host_events(&context),
         E::History => history::host_history(&context, &request).await,
         E::StackActivity { name } => Ok(watch::host_activity(context, name)),
+        E::Errors => Ok(Json(stuck_removal::on_host(&context))),
         E::Paths => host_paths::on_host(request).await,
         E::FormerContainers { name } => former::host_list(&context, name).await,
         E::FormerLogs { name, id } => former::host_logs(&context, request, name, id).await,
