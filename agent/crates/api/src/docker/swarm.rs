@@ -10,6 +10,7 @@
 //! |---|---|
 //! | [`services`], [`tasks`], [`logs`], [`nodes`], [`cluster`] | the read-only endpoints |
 //! | [`change`], [`membership`] | creating, updating and removing services; `docker swarm` |
+//! | [`round_trip`] | what older clients drop from a service spec that they send back |
 //! | [`spec`] | unsupported fields in Docker's service spec |
 //! | [`task_state`] | when a task counts as running |
 //!
