@@ -88,12 +88,8 @@ pub(super) fn rootfs_propagation(mounts: &[ResolvedMount]) -> Option<String> {
 /// Source: moby `daemon/pkg/oci/defaults.go`.
 fn system_mounts(input: &SpecInput<'_>) -> Vec<Mount> {
     let container = input.container;
-    // A privileged container may change kernel settings in /sys, unless its root is read-only.
-    let sys = if container.privileged && !container.read_only {
-        "rw"
-    } else {
-        "ro"
-    };
+    // A privileged container may change kernel settings in /sys, even if its root is read-only.
+    let sys = if container.privileged { "rw" } else { "ro" };
     let plain = ["nosuid", "noexec", "nodev"];
     let dev = ["nosuid", "strictatime", "mode=755", "size=65536k"];
     let pts = [

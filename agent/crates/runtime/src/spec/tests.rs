@@ -256,6 +256,16 @@ fn a_privileged_container_is_confined_only_by_namespaces() {
     );
 }
 
+/// Source: dockerd 20.10, in the `container` suite.
+#[test]
+fn a_privileged_container_can_write_to_sysfs_even_if_its_root_is_read_only() {
+    let sysfs = show("/mounts/3", |input| {
+        input.container.privileged = true;
+        input.container.read_only = true;
+    });
+    assert!(sysfs.contains("\"rw\""), "{sysfs}");
+}
+
 #[test]
 fn merges_the_environment_of_defaults_image_and_spec() {
     let shown = show("/process/env", |input| {
