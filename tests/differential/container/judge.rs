@@ -63,6 +63,11 @@ fn is_accepted(case: &Case, difference: &Difference) -> bool {
         _ if name.starts_with("hosts ") && !name.starts_with("hosts extra") => {
             case.has("--network host") && case.has("--add-host") && intended("container-hosts")
         }
+        ("hosts extra private", Some(_), None) | ("hosts extra 127.0.0.1", None, Some(_)) => {
+            case.has("extra:host-gateway")
+                && (is_on_network("host") || is_on_network("none"))
+                && intended("container-host-gateway")
+        }
         ("mount /sys/fs/cgroup", Some(_), Some(ours)) if ours.contains("tmpfs") => {
             ours.starts_with("rw") == case.has("--privileged") && intended("container-own-mounts")
         }
