@@ -99,6 +99,11 @@ fn replace_lost(draft: &mut Draft<'_>, node: &Node, task: &Task) {
     if task.desired > DesiredState::Running && !holds_up_its_slot(draft.state(), &service, task) {
         return;
     }
+    abandon(draft, node, task);
+}
+
+/// Gives up a container on a node that is down. The node removes it when it returns.
+pub(super) fn abandon(draft: &mut Draft<'_>, node: &Node, task: &Task) {
     make_way(draft, task);
     if !is_on_node(task) {
         draft.push(Change::RemoveTask(task.id.clone()));

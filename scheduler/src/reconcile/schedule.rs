@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use wharfie_model::id::NodeId;
+use wharfie_model::node::NodeStatus;
 use wharfie_model::rollout::RolloutPhase;
 use wharfie_model::schedule::{
     JobOutcome, JobResult, JobRun, JobState, MissedTimes, Overlap, RunCause, Schedule, WaitingRun,
@@ -20,7 +21,7 @@ use wharfie_model::service::{RestartCondition, Service, ServiceMode};
 use wharfie_model::task::{DesiredState, StopRequest, Task, TaskState};
 use wharfie_model::time::Timestamp;
 
-use super::{place, restart, slot};
+use super::{nodes, place, restart, slot};
 use crate::state::{Change, Draft, State, is_on_node};
 
 /// Number of runs kept, the same as the number of deployments in the history.
@@ -59,6 +60,7 @@ fn step(draft: &mut Draft<'_>, service: &Arc<Service>) -> Option<Timestamp> {
     };
     let known = changed.job.take();
     let mut job = known.map_or_else(|| JobState::new(schedule.clone()), |job| *job);
+    abandon_unreachable(draft, service, &job);
     replace_lost(draft, service, &job);
     replace_unplaced(draft, service, &job);
     let outcome = outcome(draft.state(), service, &job, draft.now);
@@ -193,6 +195,24 @@ fn current_tasks<'a>(
     let slots = state.slots(&service.id);
     let run = job.current().map_or(0..0, JobRun::slots);
     run.filter_map(|slot| slots.get(&slot))
+}
+
+/// Gives up the containers on nodes that are down once the next run is due, unless that run needs
+/// the same node. Until then, the node may return with their results.
+fn abandon_unreachable(draft: &mut Draft<'_>, service: &Service, job: &JobState) {
+    if job.waiting.is_none() && job.next_at.is_none_or(|at| at > draft.now) {
+        return;
+    }
+    let state = draft.state();
+    let unreachable: Vec<_> = current_tasks(state, service, job)
+        .filter(|task| !task.status.state.is_terminal())
+        .filter(|task| service.is_on_each_node() || !nodes::is_bound(state, service, task))
+        .filter_map(|task| Some((state.nodes.get(task.node.as_ref()?)?.clone(), task.clone())))
+        .filter(|(node, _)| node.status == NodeStatus::Down)
+        .collect();
+    for (node, task) in unreachable {
+        nodes::abandon(draft, &node, &task);
+    }
 }
 
 /// Retries a container that was lost with its node, if the restart policy retries failed

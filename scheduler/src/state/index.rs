@@ -384,6 +384,7 @@ impl ServiceEntry {
         self.unsettled == 0
             && row.removal.is_none()
             && row.restart.is_none()
+            && row.job.is_none()
             && row.stopped_slots.is_empty()
             // It depends on the containers of other services.
             && !row.spec.container.shares_with_others()

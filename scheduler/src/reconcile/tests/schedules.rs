@@ -290,3 +290,64 @@ fn containers_of_former_runs_are_removed_manually_or_with_the_stack() {
     fleet.settle();
     assert!(fleet.state.services.is_empty() && fleet.state.tasks.is_empty());
 }
+
+#[test]
+fn a_run_on_a_dead_node_does_not_block_later_runs() {
+    for settings in [
+        "global-job",
+        "global-job queue",
+        "global-job replace",
+        "replace",
+    ] {
+        let mut fleet = Fleet::new("n1\nn2");
+        fleet.stop_time = Duration::from_secs(600);
+        fleet.up(&format!("backup v1 every 60 {settings}"));
+        start_run(&mut fleet);
+        if settings == "replace" {
+            // The run is stopping when its node dies.
+            fleet.now = fleet.now.plus(Duration::from_secs(60));
+            fleet.decide();
+        }
+        fleet.down("n1");
+        fleet.settle();
+        fleet.run(121);
+        let runs = shown(&fleet);
+        assert!(
+            runs.starts_with("failed, completed, completed"),
+            "{settings}: {runs}"
+        );
+    }
+}
+
+#[test]
+fn a_global_run_survives_an_outage_that_ends_before_the_next_run() {
+    let mut fleet = Fleet::new("n1\nn2");
+    fleet.up("backup v1 every 60 global-job");
+    start_run(&mut fleet);
+    fleet.down("n1");
+    fleet.run(30);
+    fleet.back("n1");
+    fleet.settle();
+    assert_eq!(shown(&fleet), "completed");
+}
+
+#[test]
+fn a_schedule_is_removed_during_its_first_run() {
+    let mut fleet = Fleet::new("n1");
+    fleet.up("backup v1 every 60");
+    start_run(&mut fleet);
+    fleet.up("backup v1");
+    assert_eq!(fleet.shown(), "n1: backup.1");
+    assert_eq!(
+        fleet.state.service_named("shop", "backup").unwrap().job,
+        None
+    );
+}
+
+/// Advances by a minute, and returns while the run that is then due is running.
+fn start_run(fleet: &mut Fleet) {
+    fleet.now = fleet.now.plus(Duration::from_secs(60));
+    while fleet.serving("backup").is_empty() {
+        assert!(fleet.turn(), "{}", fleet.shown());
+    }
+}
