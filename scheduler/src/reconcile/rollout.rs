@@ -364,13 +364,17 @@ fn drop_early_successors(draft: &mut Draft<'_>, service: &Service, slots: &[Slot
     }
 }
 
-/// Allows containers that a failed update has kept to move if they must leave their nodes.
+/// Removes a failed container if it must leave its node, or the container kept beside it must. Moving
+/// the failed one would retry its update.
 fn make_way_for_displaced(draft: &mut Draft<'_>, service: &Service) {
     let state = draft.state();
     let displaced = Displaced::of(state, service);
+    let must_leave = |task: &Arc<Task>| displaced.ineligible_reason(task).is_some();
     let leaving: Vec<Arc<Task>> = (state.service_tasks(&service.id))
         .filter(|task| task.desired == DesiredState::Running && slot::is_kept(state, service, task))
-        .filter(|task| displaced.ineligible_reason(task).is_some())
+        .filter(|kept| {
+            must_leave(kept) || slot::last(state, service, kept.slot).is_some_and(must_leave)
+        })
         .cloned()
         .collect();
     for kept in leaving {

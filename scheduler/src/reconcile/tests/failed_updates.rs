@@ -206,6 +206,44 @@ fn the_previous_version_responds_like_a_service_that_was_never_updated() {
     assert!(compared > 1000, "only {compared} cases kept their version");
 }
 
+/// The cause of the failure is gone, so the failed version would now serve.
+#[test]
+fn maintenance_does_not_start_a_failed_version() {
+    let names = [
+        "a drain",
+        "a drain that ends",
+        "a node that returns",
+        "a backup",
+    ];
+    let mut revived = Vec::new();
+    for (settings, fate) in SETTINGS
+        .iter()
+        .flat_map(|it| FAILURES.iter().map(move |fate| (it, fate)))
+    {
+        let file = format!("db db1\nweb v1 needs db:started {settings}");
+        let Some(mut failed) = Case::deployed(&file).with_failed_update(*fate) else {
+            continue;
+        };
+        failed.fleet.fates.clear();
+        failed.wait_for_rollouts();
+        if failed.fleet.serving("web").contains("v2") {
+            // It has recovered by itself.
+            continue;
+        }
+        for (name, event) in EVENTS.iter().filter(|(name, _)| names.contains(name)) {
+            for node in ["n1", "n2", "n3"] {
+                let mut case = failed.clone();
+                case.node = node.to_owned();
+                let found = case.result_of(*event);
+                if found.contains("v2") {
+                    revived.push(format!("{name} of {node} [{settings}] {fate:?}: {found}"));
+                }
+            }
+        }
+    }
+    assert!(revived.is_empty(), "{}", revived.join("\n"));
+}
+
 /// Checked both before and after the update's deadline.
 #[test]
 fn an_update_that_no_node_can_run_changes_nothing() {
