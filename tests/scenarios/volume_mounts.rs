@@ -97,6 +97,11 @@ volumes: {{memory: {{driver_opts: {{type: tmpfs, device: tmpfs}}}}}}
     host.exec("app", "owner", "test -e /data/file").succeeds();
 
     host.wharfie("-p app stop").succeeds();
+    let copy = |path: &str| host.wharfie(&format!("container cp /etc/group app-owner-1:{path}"));
+    copy("/data/file")
+        .fails_with(1)
+        .says("volume app_memory is in memory");
+    copy("/file").succeeds();
     has_no_volume_mounts(host);
     host.wharfie("-p app start").succeeds();
     host.exec("app", "owner", "test ! -e /data/file").succeeds();

@@ -74,6 +74,12 @@ impl Volumes {
         known.extend(names.into_iter().map(str::to_owned));
     }
 
+    /// Returns whether a container keeps the volume's mounts in place.
+    pub fn is_acquired(&self, name: &str) -> bool {
+        let users = self.users.lock();
+        users.containers.values().any(|names| names.contains(name))
+    }
+
     /// Unmounts the volumes that only this container has used. Failures are logged.
     pub async fn release(&self, container: &ContainerId) {
         let names = self.users.lock().containers.remove(container);

@@ -30,6 +30,12 @@ impl VolumeSpec {
         self.driver_opts.is_empty()
     }
 
+    /// Returns whether the volume loses its files when its last container stops.
+    pub fn is_in_memory(&self) -> bool {
+        let kind = self.driver_opts.get("type");
+        kind.is_some_and(|kind| matches!(kind.as_str(), "tmpfs" | "ramfs" | "hugetlbfs"))
+    }
+
     /// Returns the host directory or block device that `driver_opts` mount, or `None` for plain
     /// volumes, network file systems and tmpfs.
     pub fn host_device(&self) -> Option<&str> {

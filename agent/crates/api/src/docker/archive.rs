@@ -127,6 +127,7 @@ pub(crate) async fn put(context: &Context, mut request: ApiRequest, id: &str) ->
         .await?
         .map_err(|error| unpack_error(error, &original_path, &container.id))?;
     volumes.check_unchanged().await?;
+    volumes.check_files_are_kept(context).await?;
     context
         .events
         .container(&context.state(), &container, "extract-to-dir");

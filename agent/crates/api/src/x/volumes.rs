@@ -132,7 +132,10 @@ pub(super) async fn open(
             .filter(|task| quiescence == Quiescence::Hooks && !users.is_paused(&task.container))
             .filter_map(|task| hooks_of(&state, task))
             .collect();
-        let must_stay_mounted = state.volumes.get(name).is_some_and(|it| is_in_memory(it));
+        let must_stay_mounted = state
+            .volumes
+            .get(name)
+            .is_some_and(|it| it.spec.is_in_memory());
         if quiescence == Quiescence::Paused
             || users.are_paused()
             || own_hooks.is_empty()
@@ -165,12 +168,6 @@ pub(super) async fn open(
         Some(lease) => lease.until_end_of(chunks, users),
         None => chunks,
     })
-}
-
-/// Returns whether a volume loses its files when its containers stop.
-fn is_in_memory(volume: &Volume) -> bool {
-    let kind = volume.spec.driver_opts.get("type");
-    kind.is_some_and(|kind| matches!(kind.as_str(), "tmpfs" | "ramfs" | "hugetlbfs"))
 }
 
 /// Returns the node that has a volume's data.

@@ -43,6 +43,24 @@ impl AttachedVolumes {
         Ok(Self(attached))
     }
 
+    /// Fails if there are files in a volume in memory that only this copy has mounted.
+    pub(super) async fn check_files_are_kept(&self, context: &Context) -> Result<(), EngineError> {
+        for (name, source, ..) in &self.0 {
+            let volumes = &context.volumes;
+            if volumes.is_acquired(name) || !volumes.inspect(name).await?.spec.is_in_memory() {
+                continue;
+            }
+            let files =
+                if_exists::entries(source).map_err(|error| EngineError::internal(&error))?;
+            if !files.is_empty() {
+                return Err(EngineError::Conflict(format!(
+                    "volume {name} is in memory, and keeps no files while its containers are stopped: start the container, and copy the files again"
+                )));
+            }
+        }
+        Ok(())
+    }
+
     /// Fails if a restore or a move has deleted the data in the meantime.
     pub(super) async fn check_unchanged(&self) -> Result<(), EngineError> {
         for (name, source, before, _) in &self.0 {
