@@ -44,6 +44,9 @@ pub struct StackStatus {
     /// A node is down or, in a stream, late with its heartbeats. Containers that no other node can run may start
     /// when it returns.
     pub has_down_nodes: bool,
+    /// The removals that wait for a node that is down: the node's name, by container ID or volume name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub blocked_removals: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -105,3 +105,33 @@ fn a_global_service_keeps_its_anonymous_volumes_on_a_drained_node_and_holds_up_n
     assert_eq!(in_each("ls /data"), "kept\nkept\n");
     first.wharfie("-p app down -v -t 0").succeeds();
 }
+
+#[test]
+fn a_removal_names_the_down_node_that_it_waits_for() {
+    let mut cluster = Cluster::of(1, 2);
+    let file = format!(
+        "services: {{db: {{image: busybox:1.35, {SLEEP}, volumes: ['data:/data'], deploy: {{placement: {{constraints: [node.hostname==node1]}}}}}}}}\nvolumes: {{data: }}"
+    );
+    cluster.host(0).compose("app", &file, "up -d").succeeds();
+    cluster.kill(1);
+    cluster.within(secs(60), "the node is down", || {
+        let shown = cluster
+            .host(0)
+            .wharfie("node ls --format {{.Status}}")
+            .stdout;
+        shown.contains("Down").then_some(()).ok_or(shown)
+    });
+    for (line, object) in [
+        ("rm -fs", "container app-db-1"),
+        ("down -v", "volume app_data"),
+    ] {
+        let ran = cluster.host(0).compose("app", &file, line);
+        ran.fails_with(1)
+            .says(&format!("{object} is on node node1, which is down"));
+    }
+    cluster.start(1);
+    cluster.within(secs(60), "the node finishes the removal", || {
+        let shown = cluster.host(0).wharfie("volume ls -q").stdout;
+        shown.is_empty().then_some(()).ok_or(shown)
+    });
+}

@@ -109,7 +109,32 @@ pub fn of(state: &State, stack: &str) -> StackStatus {
             .unavailable_nodes()
             .filter_map(|node| state.nodes.get(node))
             .any(|node| node.status == NodeStatus::Down),
+        blocked_removals: blocked_removals(state, stack),
     }
+}
+
+fn blocked_removals(state: &State, stack: &str) -> BTreeMap<String, String> {
+    let is_own = |owner: &Option<String>| owner.as_deref() == Some(stack);
+    let nodes = state
+        .unavailable_nodes()
+        .filter_map(|id| state.nodes.get(id));
+    let mut blocked = BTreeMap::new();
+    for node in nodes.filter(|node| node.status == NodeStatus::Down) {
+        let containers = (state.node_tasks(&node.id))
+            .filter(|task| task.desired == DesiredState::Remove)
+            .filter(|task| state.service_of(task).is_some_and(|it| is_own(&it.stack)))
+            .map(|task| task.container.to_string());
+        let volumes = (state.volumes.values())
+            .filter(|volume| volume.removing && is_own(&volume.stack))
+            .filter(|volume| volume.nodes_with_copies().any(|id| *id == node.id))
+            .map(|volume| volume.spec.name.clone());
+        blocked.extend(
+            containers
+                .chain(volumes)
+                .map(|key| (key, node.name().to_owned())),
+        );
+    }
+    blocked
 }
 
 /// Returns the services outside a removed stack that keep its network in use.

@@ -1,6 +1,7 @@
 //! Waits until the status of a stack reaches the goal of a command, and shows the progress.
 
 mod baseline;
+pub(crate) mod blocked_removals;
 mod exits;
 mod migrations;
 pub(crate) mod overtaken;

@@ -24,7 +24,7 @@ use wharfie_output as output;
 
 use super::CommandResult;
 use crate::converge;
-use crate::converge::{Convergence, overtaken, stack_path};
+use crate::converge::{Convergence, blocked_removals, overtaken, stack_path};
 use crate::deploy;
 use crate::deploy::orphans::Orphans;
 use crate::docker;
@@ -178,7 +178,9 @@ impl Args {
         let accepted = deploy::send_request(&client, Method::POST, &path, &request).await?;
         let is_done = |stack: &StackStatus| {
             let mut networks = before.networks.iter();
-            is_empty(stack, &self, request.keep_named_volumes)
+            let is_blocked = |it: &ResourceStatus| stack.blocked_removals.contains_key(&it.name);
+            let keeps_volumes = request.keep_named_volumes || stack.volumes.iter().all(is_blocked);
+            is_empty(stack, &self, keeps_volumes)
                 && !networks.any(|network| stack.removing_networks.contains(&network.name))
         };
         let mut report = Report::new(context, &before);
@@ -197,6 +199,9 @@ impl Args {
         if let Some(which) = self.rmi {
             self.remove_images(&client, which, &before, &mut progress)
                 .await;
+        }
+        if self.volumes && own_volumes.is_none() {
+            blocked_removals::check_volumes(&after)?;
         }
         Ok(ExitCode::SUCCESS)
     }

@@ -13,7 +13,7 @@ use wharfie_output as output;
 
 use super::CommandResult;
 use crate::converge;
-use crate::converge::{Convergence, overtaken, stack_path};
+use crate::converge::{Convergence, blocked_removals, overtaken, stack_path};
 use crate::deploy;
 use crate::progress::{Intent, StatusDiff};
 use crate::project::{Context, OrphanSelection};
@@ -122,6 +122,7 @@ impl Args {
                 .services
                 .iter()
                 .flat_map(|service| &service.containers)
+                .filter(|container| !stack.blocked_removals.contains_key(container.id.as_str()))
                 .any(|container| ids.contains(&container.id));
             if exists {
                 Convergence::Pending
@@ -139,6 +140,7 @@ impl Args {
         );
         let (convergence, status) = deploy::interruptible(converging).await?;
         scales.check(&convergence, &status)?;
+        blocked_removals::check_containers(&status, &containers)?;
         Ok(ExitCode::SUCCESS)
     }
 

@@ -82,10 +82,13 @@ pub(super) fn message(causes: &[&ServiceStatus], status: &StackStatus) -> String
     lines.collect::<Vec<_>>().join("\n")
 }
 
+/// Returns a container that should stop, but whose node is not responding.
+fn unconfirmed_stop(service: &ServiceStatus) -> Option<&ContainerStatus> {
+    (service.containers.iter()).find(|it| it.is_stale && it.desired == DesiredState::Shutdown)
+}
+
 fn cause(service: &ServiceStatus) -> String {
-    let is_unreachable =
-        |it: &&ContainerStatus| it.is_stale && it.desired == DesiredState::Shutdown;
-    if let Some(container) = service.containers.iter().find(is_unreachable) {
+    if let Some(container) = unconfirmed_stop(service) {
         let (name, node) = (
             &container.name,
             container.node.as_deref().unwrap_or_default(),
@@ -216,6 +219,9 @@ fn details_hint(causes: &[&ServiceStatus], status: &StackStatus) -> String {
         Some(_) => format!("`wharfie why {name}` explains how it failed."),
         None if failed_containers(service).any(ContainerStatus::is_paused) => {
             format!("Resume it with `wharfie unpause {name}`.")
+        }
+        None if unconfirmed_stop(service).is_some() => {
+            "`wharfie node ls` shows the status of the node.".to_owned()
         }
         None if is_held_back => format!(
             "{name} starts as soon as its dependencies are running. Start them with `wharfie up -d {name}`, or cancel the wait with `wharfie stop {name}`."
