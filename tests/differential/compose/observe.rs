@@ -66,6 +66,8 @@ struct History {
     created: usize,
     started: usize,
     started_at: Value,
+    /// Whether an earlier command has left it waiting for a dependency.
+    is_waiting: bool,
 }
 
 /// A container that has nothing left to do by itself.
@@ -95,6 +97,11 @@ impl<'a> Observer<'a> {
         // The newest container is listed first.
         for container in settled {
             let name = self.record(&container.described);
+            let history = self
+                .known
+                .get_mut(text(&container.described["Id"]))
+                .unwrap();
+            history.is_waiting = container.described["State"]["Status"] == "restarting";
             if let Entry::Vacant(entry) = containers.entry(name.clone()) {
                 entry.insert(container);
             } else {
@@ -158,7 +165,10 @@ impl<'a> Observer<'a> {
                 "running" => current_probe(&self.engine.logs(id)?, &state["Pid"]),
                 "removing" => None,
                 // After a failure or a pause, a container may be waiting for a dependency.
-                "restarting" if has_succeeded(ran) && !is_any_paused => None,
+                "restarting" if has_succeeded(ran) && !is_any_paused => {
+                    let was_waiting = self.known.get(id).is_some_and(|it| it.is_waiting);
+                    (was_waiting && self.check_stack_is_idle().is_ok()).then(Facts::default)
+                }
                 _ => Some(Facts::default()),
             };
             let probe = probe.ok_or_else(|| format!("{}: {state}", described["Name"]))?;

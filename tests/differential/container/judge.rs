@@ -64,7 +64,7 @@ fn is_accepted(case: &Case, difference: &Difference) -> bool {
             case.has("--network host") && case.has("--add-host") && intended("container-hosts")
         }
         ("hosts extra private", Some(_), None) | ("hosts extra 127.0.0.1", None, Some(_)) => {
-            case.has("extra:host-gateway")
+            case.has("--add-host extra:host-gateway")
                 && (is_on_network("host") || is_on_network("none"))
                 && intended("container-host-gateway")
         }
