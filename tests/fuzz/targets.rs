@@ -18,6 +18,7 @@ mod ingress;
 mod layer;
 mod manifest;
 mod notation;
+mod precopy;
 mod raft_log;
 mod raft_message;
 mod reference;
@@ -30,7 +31,7 @@ use std::path::{Path, PathBuf};
 
 use crate::allocation;
 
-pub(crate) static ALL: [Target; 15] = [
+pub(crate) static ALL: [Target; 16] = [
     backup::TARGET,
     compose::TARGET,
     compression::TARGET,
@@ -40,6 +41,7 @@ pub(crate) static ALL: [Target; 15] = [
     ingress::TARGET,
     layer::TARGET,
     manifest::TARGET,
+    precopy::TARGET,
     raft_log::TARGET,
     raft_message::TARGET,
     reference::TARGET,

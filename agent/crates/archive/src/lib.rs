@@ -10,6 +10,7 @@
 //! | [`path`] | cleans, opens and describes a path in a container, as Docker does |
 //! | [`pack`] | file tree → tar |
 //! | [`unpack`] | tar → file tree |
+//! | [`precopy`] | copies a file tree while it is in use, and then only what has changed |
 //! | [`walk`] | directory listings and hard links, for every reader of a file tree |
 //! | [`create`] | creates files and sets their properties, for every writer of a file tree |
 //! | [`tarball`] | a tar reader that rejects ambiguous archives |
@@ -45,6 +46,7 @@ pub mod create;
 pub mod decompress;
 pub mod pack;
 pub mod path;
+pub mod precopy;
 pub mod root_dir;
 pub mod tarball;
 pub mod unpack;

@@ -21,6 +21,7 @@ use tar::{EntryType, Header};
 use wharfie_sys::proc::descriptor_path;
 use wharfie_sys::xattrs::{CAPABILITY, belongs_to_volume, escape_name, if_supported};
 
+pub(crate) use self::journal::settled_before;
 pub use self::journal::{Appends, Journal};
 use super::OwnerMap;
 use super::Root;
@@ -30,7 +31,7 @@ use super::sparse;
 use super::walk::{self, HardLinks};
 
 /// Maximum directory depth. One descriptor stays open per level.
-const MAX_DEPTH: usize = 256;
+pub(crate) const MAX_DEPTH: usize = 256;
 /// Size of the name and link target fields in a plain header.
 const HEADER_NAME_BYTES: usize = 100;
 const BUFFER_BYTES: usize = 128 * 1024;
@@ -76,7 +77,13 @@ struct Packer<'a, W: Write> {
     hard_links: HardLinks,
     /// Present if programs may modify the files concurrently.
     journal: Option<&'a mut Journal>,
+    /// Present if the entries of regular files have no content.
+    send_content: Option<SendContent<'a>>,
 }
+
+/// Writes the entries that precede a regular file and stand in for its content. The file was opened with `O_PATH`.
+pub(crate) type SendContent<'a> =
+    &'a mut dyn FnMut(&OwnedFd, &FileStat, &mut dyn Write) -> io::Result<()>;
 
 /// Two blocks of zeros end an archive.
 pub const ARCHIVE_END: &[u8] = &[0; 1024];
@@ -116,6 +123,7 @@ pub fn pack_entries(
         ids: root.options.ids,
         hard_links: HardLinks::default(),
         journal: None,
+        send_content: None,
     };
     packer.pack_entry(&file, &name, 0)?;
     packer.out.flush()
@@ -125,7 +133,7 @@ pub fn pack_entries(
 /// [`unpack_exactly`](super::unpack::unpack_exactly) restores. The caller may add other entries,
 /// and terminates the archive.
 pub fn pack_exactly(root: &Root, name: &str, output: impl Write) -> io::Result<()> {
-    pack_root(root, name, None, output)
+    pack_root(root, name, None, None, output)
 }
 
 /// Like [`pack_exactly`], but while programs may be running. Fails if they change a file that is
@@ -137,14 +145,25 @@ pub fn pack_while_in_use(
     output: impl Write,
 ) -> io::Result<Journal> {
     let mut journal = Journal::new(name, appends)?;
-    pack_root(root, name, Some(&mut journal), output)?;
+    pack_root(root, name, Some(&mut journal), None, output)?;
     Ok(journal)
 }
 
-fn pack_root(
+/// Like [`pack_while_in_use`], for the last pass of a [`precopy`](super::precopy).
+pub(crate) fn pack_without_contents(
+    root: &Root,
+    send_content: SendContent<'_>,
+    output: impl Write,
+) -> io::Result<()> {
+    let mut journal = Journal::new(".", Appends::Refused)?;
+    pack_root(root, ".", Some(&mut journal), Some(send_content), output)
+}
+
+fn pack_root<'a>(
     root: &Root,
     name: &str,
-    journal: Option<&mut Journal>,
+    journal: Option<&'a mut Journal>,
+    send_content: Option<SendContent<'a>>,
     output: impl Write,
 ) -> io::Result<()> {
     let directory = root.open(Path::new("/"), OFlag::O_PATH)?;
@@ -157,6 +176,7 @@ fn pack_root(
         ids: root.options.ids,
         hard_links: HardLinks::default(),
         journal,
+        send_content,
     };
     packer.pack_entry(&directory, name.as_bytes(), 0)?;
     if let Some(journal) = &packer.journal {
@@ -237,6 +257,13 @@ impl<W: Write> Packer<'_, W> {
     }
 
     fn file(&mut self, file: &OwnedFd, stat: &FileStat, name: &[u8]) -> io::Result<()> {
+        if let Some(send_content) = &mut self.send_content {
+            send_content(file, stat, &mut self.out)?;
+            if let Some(journal) = &mut self.journal {
+                journal.note_unread(name, stat);
+            }
+            return self.header(stat, name, EntryType::Regular, 0, b"");
+        }
         if self.attributes == Attributes::All {
             return self.file_with_holes(file, stat, name);
         }
@@ -398,7 +425,7 @@ fn pax_time(seconds: i64, nanos: i64) -> String {
 }
 
 /// Returns the sorted names in a directory.
-fn children(directory: &OwnedFd) -> nix::Result<Vec<OsString>> {
+pub(crate) fn children(directory: &OwnedFd) -> nix::Result<Vec<OsString>> {
     walk::names(reopen(directory, OFlag::O_RDONLY | OFlag::O_DIRECTORY)?)
 }
 
@@ -505,7 +532,7 @@ fn fill(field: &mut [u8; HEADER_NAME_BYTES], text: &[u8]) {
 }
 
 /// Reopens an `O_PATH` file or directory for reading.
-fn reopen(file: &OwnedFd, flags: OFlag) -> nix::Result<OwnedFd> {
+pub(crate) fn reopen(file: &OwnedFd, flags: OFlag) -> nix::Result<OwnedFd> {
     open(
         &descriptor_path(file),
         flags | OFlag::O_CLOEXEC,

@@ -23,7 +23,7 @@ pub(super) struct Part {
 }
 
 impl Part {
-    fn end(&self) -> u64 {
+    pub(super) fn end(&self) -> u64 {
         self.offset + self.length
     }
 }
@@ -71,7 +71,7 @@ fn next_part(file: &File, start: u64, size: u64) -> nix::Result<Option<Part>> {
     match bounds {
         Ok((offset, end)) => Ok((offset < size).then(|| Part {
             offset,
-            length: end.min(size) - offset,
+            length: end.min(size).saturating_sub(offset),
         })),
         // The rest is a hole, or the file has shrunk.
         Err(Errno::ENXIO) => Ok(None),

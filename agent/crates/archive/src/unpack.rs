@@ -47,6 +47,11 @@ pub trait Archive {
     /// Writes the content of the current entry to a file.
     fn copy_content(&mut self, file: &mut File) -> io::Result<u64>;
 
+    /// Moves a finished file with the current entry's content to this name, if there is one.
+    fn move_content(&mut self, _to: Child<'_>) -> io::Result<Option<File>> {
+        Ok(None)
+    }
+
     /// Returns whether the current entry is a directory that is only present as the parent of other
     /// entries. If it already exists, it keeps its owner and mode.
     fn is_parent(&self) -> bool {
@@ -95,6 +100,10 @@ impl<A: Archive> Archive for &mut A {
 
     fn copy_content(&mut self, file: &mut File) -> io::Result<u64> {
         A::copy_content(self, file)
+    }
+
+    fn move_content(&mut self, to: Child<'_>) -> io::Result<Option<File>> {
+        A::move_content(self, to)
     }
 
     fn is_parent(&self) -> bool {
@@ -315,14 +324,7 @@ fn unpack_entry(
         TarKind::Directory if exists => child.open_directory().and_then(|old| set_metadata(&old)),
         TarKind::Directory => child.create_directory().and_then(|new| set_metadata(&new)),
         TarKind::File { .. } => {
-            let mut file = create_file(child, entry, options)?;
-            content
-                .copy_content(&mut file)
-                .map_err(|source| UnpackError::Write {
-                    name: printable(&entry.name),
-                    source,
-                })?;
-            let file = OwnedFd::from(file);
+            let file = OwnedFd::from(write_file(child, entry, content, options)?);
             set_metadata(&file).map_err(write_error)?;
             if options.is_exact || options.sets_layer_xattrs {
                 return set_xattrs(&file, &entry.xattrs, entry.mode, &entry.name);
@@ -419,6 +421,25 @@ fn set_node_xattrs(child: Child<'_>, entry: &TarEntry, options: UnpackOptions) -
         return Ok(());
     }
     (child.set_xattrs(&entry.xattrs)).map_err(|error| Errno::try_from(error).unwrap_or(Errno::EIO))
+}
+
+/// Puts a regular file with the entry's content at its name.
+fn write_file(
+    child: Child<'_>,
+    entry: &TarEntry,
+    content: &mut impl Archive,
+    options: UnpackOptions,
+) -> Result<File, UnpackError> {
+    let failed = |source| UnpackError::Write {
+        name: printable(&entry.name),
+        source,
+    };
+    if let Some(file) = content.move_content(child).map_err(failed)? {
+        return Ok(file);
+    }
+    let mut file = create_file(child, entry, options)?;
+    content.copy_content(&mut file).map_err(failed)?;
+    Ok(file)
 }
 
 /// Creates a regular file. Most files are new, so it only checks for an existing file if creation

@@ -53,16 +53,16 @@ struct Entry {
     size: u64,
     /// Checksum of a file's content, or of the names in a directory.
     checksum: Option<u32>,
+    /// The change time in seconds and nanoseconds, if it stands in for the checksum.
+    changed_at: Option<(i64, i64)>,
 }
 
 impl Journal {
     pub(super) fn new(root_name: &str, appends: Appends) -> io::Result<Self> {
-        let now = SystemTime::UNIX_EPOCH.elapsed().map_err(io::Error::other)?;
-        let now = i64::try_from(now.as_secs()).map_err(io::Error::other)?;
         Ok(Self {
             appends,
             prefix_len: root_name.len(),
-            unchanged_before: now - CLOCK_MARGIN_SECONDS,
+            unchanged_before: settled_before()?,
             entries: Vec::new(),
         })
     }
@@ -75,7 +75,16 @@ impl Journal {
             inode: stat.st_ino,
             size: u64::try_from(stat.st_size).unwrap_or(0),
             checksum,
+            changed_at: None,
         });
+    }
+
+    /// Records a file without a checksum. It counts as changed if its change time differs.
+    pub(super) fn note_unread(&mut self, name: &[u8], stat: &FileStat) {
+        self.note(name, stat, None);
+        if let Some(entry) = self.entries.last_mut() {
+            entry.changed_at = Some((stat.st_ctime, stat.st_ctime_nsec));
+        }
     }
 
     /// # Errors
@@ -101,7 +110,9 @@ impl Journal {
                 Appends::Allowed => size < entry.size,
                 Appends::Refused => size != entry.size,
             });
-        if stat.st_ino != entry.inode || is_resized {
+        let is_touched =
+            (entry.changed_at).is_some_and(|at| at != (stat.st_ctime, stat.st_ctime_nsec));
+        if stat.st_ino != entry.inode || is_resized || is_touched {
             return Ok(false);
         }
         let is_recent = stat.st_ctime >= self.unchanged_before;
@@ -118,6 +129,12 @@ impl Journal {
             _ => false,
         })
     }
+}
+
+/// Returns a Unix time in seconds. A file with an earlier change time gets another one when it is next written.
+pub(crate) fn settled_before() -> io::Result<i64> {
+    let now = SystemTime::UNIX_EPOCH.elapsed().map_err(io::Error::other)?;
+    Ok(i64::try_from(now.as_secs()).map_err(io::Error::other)? - CLOCK_MARGIN_SECONDS)
 }
 
 pub(super) fn names_checksum(names: &[OsString]) -> u32 {
