@@ -71,6 +71,7 @@ pub use command::{Command, DeployOptions, Reply};
 pub(crate) use deploy::{steps, stop_first};
 pub use error::{CommandError, NodeBusyReason};
 pub use quorum::{RaftProgress, RaftStatus};
+pub use volume_copy::check_copy;
 
 /// Number of log entries between state snapshots, which keeps the replay on startup short. The
 /// cluster may override it.

@@ -9,6 +9,7 @@
 //! | [`assignment`] | the tasks of a node, with everything that it needs to run them |
 //! | [`status`] | the status of a stack, for display |
 //! | [`plan`] | what a deployment would change |
+//! | [`drain`] | what is left on a node, and where its volumes can go |
 //! | [`why`] | the reasons why a service is not running |
 //!
 //! This crate never reads a clock, a file, a socket or the environment, and has no random numbers: time,
@@ -38,6 +39,7 @@
 
 pub mod assignment;
 pub mod control_plane;
+pub mod drain;
 pub mod plan;
 pub mod raft;
 pub mod reconcile;

@@ -37,7 +37,7 @@ use crate::assignment::spec_of;
 use crate::control_plane::command::{Command, DeployOptions, Orphans, Reply};
 use crate::control_plane::{CommandError, execute, find_node, stop_first};
 use crate::reconcile::place::unschedulable::is_refusal;
-use crate::reconcile::{data, rollout, slot};
+use crate::reconcile::{data, disruption, rollout, slot};
 use crate::state::draft::{Draft, IdGenerator};
 use crate::state::{Change, State};
 
@@ -353,6 +353,19 @@ pub fn stops_containers_at_once(state: &State, stack: &str, command: Command) ->
     })
 }
 
+/// Returns a warning if a new version cannot stop the serving containers yet.
+fn budget_warning(before: &State, service: &Service) -> Option<String> {
+    let old = before.service(&service.id)?;
+    let stops_first = rollout::update_order(service) == UpdateOrder::StopFirst;
+    if old.version == service.version || old.spec.mode != service.spec.mode || !stops_first {
+        return None;
+    }
+    let error = disruption::exhausted(before, service)?;
+    Some(format!(
+        "the update stops no serving replica while it is {error}"
+    ))
+}
+
 /// Returns the warnings about data, about traffic, and about what a rollback runs or does not start, given
 /// the states before the command, right after it, and at the end.
 fn warnings_by_service(
@@ -366,6 +379,7 @@ fn warnings_by_service(
     for service in commanded.stack_services(stack) {
         let own = warnings.entry(service.spec.name.clone()).or_default();
         own.extend(traffic_warnings::of(before, commanded, service));
+        own.extend(budget_warning(before, service));
     }
     if direction == Direction::Back {
         for service in commanded.stack_services(stack) {

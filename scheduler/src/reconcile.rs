@@ -13,6 +13,7 @@
 pub mod allocate;
 pub mod cache;
 pub mod data;
+pub mod disruption;
 pub mod gate;
 pub mod network_users;
 pub mod node_conditions;

@@ -29,11 +29,11 @@ use wharfie_model::task::{Task, TaskState};
 use wharfie_model::time::Timestamp;
 
 pub use self::details::ServiceDetails;
-use crate::reconcile::data;
 use crate::reconcile::gate::{Gate, gate_of_task};
 use crate::reconcile::place::{self, Avoidance, AvoidedNodes};
 use crate::reconcile::restart;
 use crate::reconcile::slot;
+use crate::reconcile::{data, disruption};
 use crate::state::State;
 use crate::status::{self, ServicePhase};
 
@@ -234,6 +234,9 @@ fn warnings(state: &State, service: &Service) -> Vec<String> {
         .cloned()
         .chain(certificates)
         .chain(rollback)
+        .chain(disruption::exhausted(state, service).map(|error| {
+            format!("no other replica is stopped for an update, drain, move or restart: {error}")
+        }))
         .chain(unpublished_ports(state, service))
         .collect()
 }

@@ -107,7 +107,7 @@ fn roll_back(world: &World, definition: &Definition) {
 }
 
 fn drain(world: &World, host: usize) {
-    let line = format!("node update --availability drain node{host}");
+    let line = format!("node drain node{host}");
     if world.command(world.home, &line).has_succeeded() {
         let is_empty = || observe::containers(world).iter().all(|it| it.host != host);
         if !world.persist(is_empty) {

@@ -240,9 +240,7 @@ fn requests_to_store(cell: &Cell, store: Store, action: Action) -> Requests {
         }
         Action::Update | Action::Rollback if is_shared => Requests::NoneFails,
         Action::Update | Action::Rollback => Requests::OneReplicaAtATime,
-        Action::Drain => {
-            Requests::Suspended("a drain stops containers with data, without regard to a quorum")
-        }
+        Action::Drain => Requests::Suspended("a drain stops containers with data"),
         Action::Scale(_) | Action::Activate => Requests::MayFail("a replica is starting"),
         Action::Reboot | Action::PowerFailure => Requests::MayFail("data does not fail over"),
         Action::MoveVolume | Action::Backup(_) | Action::Restore => {

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use crate::judge::{self, Ledger};
 use crate::lab::Lab;
-use crate::plan::{Action, Keys, Method, Plan, Requests, Step};
+use crate::plan::{Action, Keys, Method, Plan, Requests, Step, Storage};
 use crate::programs::{Kind, Route};
 use crate::stack::{Container, Stack, succeeded};
 use crate::support::{PATIENCE, binary};
@@ -165,7 +165,11 @@ impl Trial<'_> {
 
     fn drain(&mut self, host: usize, promise: Requests) -> Result<(), String> {
         if matches!(promise, Requests::Suspended(_)) {
-            self.replicas -= self.servers()?.iter().filter(|it| it.host == host).count();
+            let on_host = self.servers()?.iter().filter(|it| it.host == host).count();
+            // The default `max_unavailable` of three replicas with `{{.Task.Slot}}` in their mounts.
+            let has_budget =
+                self.stack.shards() == 3 && self.plan.storage != Some(Storage::AnonymousVolume);
+            self.replicas -= if has_budget { on_host.min(1) } else { on_host };
         }
         self.drained = Some(host);
         self.wharfie(&format!("node update --availability drain node{host}"))

@@ -128,8 +128,9 @@ fn a_move_does_not_take_over_the_pause_of_a_backup() {
 fn no_file_is_copied_into_a_container_that_is_moving() {
     let cluster = Cluster::of(1, 1);
     let host = cluster.host(0);
+    // The hook makes the stop long enough for a copy to hit it.
     let file = format!(
-        "services: {{db: {{image: busybox:1.35, {SLEEP}, volumes: ['data:/data', 'more:/more']}}}}\n\
+        "services: {{db: {{image: busybox:1.35, {SLEEP}, pre_stop: [{{command: sleep 3}}], volumes: ['data:/data', 'more:/more']}}}}\n\
          volumes: {{data: , more: }}"
     );
     host.wharfie("node update --availability pause node1")
@@ -455,11 +456,11 @@ fn an_interrupted_move_keeps_the_volumes_of_a_container_together() {
     let host = cluster.host(0);
     host.wharfie("node update --availability drain node1")
         .succeeds();
-    host.compose("app", TWO_VOLUMES, "up -d").succeeds();
-    host.wharfie("node update --availability active node1")
+    // Only what is written during the stop is left for the last pass. It takes about 20 seconds to copy.
+    let hook = "pre_stop: [{command: dd if=/dev/urandom of=/wal/blob bs=1M count=48}]";
+    host.compose("app", &TWO_VOLUMES.replace("# HOOK", hook), "up -d")
         .succeeds();
-    // It takes about 20 seconds to copy.
-    host.exec("app", "db", "head -c 48000000 /dev/urandom >/wal/blob")
+    host.wharfie("node update --availability active node1")
         .succeeds();
     cluster.slow_down(1, 20_000);
     let line = "volume move app_data app_wal node1";
@@ -470,8 +471,9 @@ fn an_interrupted_move_keeps_the_volumes_of_a_container_together() {
         .unwrap();
     let volumes = cluster.host(1).path("data/volumes");
     cluster.within(secs(60), "the second volume is being copied", || {
-        let found = host.shell(&format!("find {} -name blob", volumes.display()));
-        (!found.stdout.is_empty())
+        volumes
+            .join("app_data")
+            .exists()
             .then_some(())
             .ok_or_else(String::new)
     });

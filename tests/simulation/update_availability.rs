@@ -2,7 +2,7 @@
 //!
 //! - with `start-first`, only if another container in the same slot is serving;
 //! - with `stop-first`, only if fewer than `parallelism` other slots are empty because of the
-//!   update.
+//!   update, and fewer than `max_unavailable` for any reason.
 //!
 //! Containers that are unhealthy, restarted, on a node that is down or drained, or surplus stop for
 //! other reasons. So do the users of a volume that is being copied, or of a network that is replaced.
@@ -57,7 +57,7 @@ pub(crate) fn check(before: &State, after: &State) -> Result<(), String> {
                 empty.contains(&task.slot) && empty.len() > max_empty
             }
         };
-        if is_violated {
+        if is_violated || exceeds_max_unavailable(before, after, service, task) {
             let describe = |state: &State| -> Vec<String> {
                 state
                     .service_tasks(&task.service)
@@ -77,6 +77,21 @@ pub(crate) fn check(before: &State, after: &State) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// Returns whether the task's slot was emptied although too many others were empty already.
+fn exceeds_max_unavailable(before: &State, after: &State, service: &Service, task: &Task) -> bool {
+    let is_empty = |state: &State, slot: u32| {
+        !(state.service_tasks(&service.id)).any(|it| it.slot == slot && is_serving(it))
+    };
+    let slots = slot::layout(after, service).into_keys();
+    let empty = slots.filter(|slot| is_empty(before, *slot) && is_empty(after, *slot));
+    !has_replacement(after, task)
+        && !is_empty(before, task.slot)
+        && !after.is_status_stale(task)
+        && service
+            .max_unavailable()
+            .is_some_and(|limit| empty.count() >= limit)
 }
 
 /// Returns the order that users can rely on. Without `update_config`, it also depends on the

@@ -12,6 +12,7 @@ use wharfie_model::id::NodeId;
 use wharfie_model::quantity::plural;
 
 use crate::reconcile::data::survey::HostPathError;
+use crate::reconcile::disruption::BudgetError;
 
 /// Reason why a node cannot be removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -265,6 +266,8 @@ pub enum CommandError {
     VolumeInUse { volume: String, users: Vec<String> },
     #[error("the data of volume `{volume}` cannot be copied: {reason}")]
     VolumeNotCopied { volume: String, reason: StaticText },
+    #[error(transparent)]
+    OverBudget(#[from] BudgetError),
     #[error("node `{node}` has the only copy of the data of {}", .data.join(", "))]
     NodeHasData { node: String, data: Vec<String> },
     #[error(transparent)]
@@ -404,6 +407,9 @@ impl CommandError {
             Self::FixedNameReplicas { .. } => {
                 Some("Remove `container_name`, or use one replica.".into())
             }
+            Self::OverBudget(_) => Some(
+                "Move the volumes of one replica at a time, raise `max_unavailable` under `x-wharfie`, or stop the service first.".into(),
+            ),
             Self::FixedScale { .. } => Some(
                 "The Compose file determines the number of containers of jobs and global services.".into(),
             ),

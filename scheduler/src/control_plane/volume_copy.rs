@@ -12,7 +12,7 @@ use wharfie_model::volume::{Volume, VolumeCopy, VolumeSpec};
 use super::command::{CopyStep, Reply};
 use super::error::CommandError;
 use super::resource;
-use crate::reconcile::{data, volume_copies};
+use crate::reconcile::{data, disruption, volume_copies};
 use crate::state::{Change, Draft, State};
 
 pub(super) fn execute(
@@ -37,20 +37,9 @@ pub(super) fn execute(
     let own = volume.copy.as_ref().filter(|copy| copy.id == id);
     match (step, own) {
         (CopyStep::Begin { to }, None) => {
-            if let Some(reason) = obstacle(draft.state(), &volume, to.as_ref()) {
-                return Err(CommandError::VolumeNotCopied {
-                    volume: name.to_owned(),
-                    reason: Cow::Borrowed(reason),
-                });
-            }
-            if let Some(to) = &to
-                && volume.node.as_ref().is_some_and(|home| home != to)
-                && let Some(reason) = volume_copies::move_obstacle(draft.state(), name, to)
-            {
-                return Err(CommandError::VolumeNotCopied {
-                    volume: name.to_owned(),
-                    reason: Cow::Owned(reason),
-                });
+            check_copy(draft.state(), &volume, to.as_ref())?;
+            if let Some(to) = to.as_ref().filter(|to| moves(&volume, to)) {
+                disruption::admit(draft, &volume_copies::moving(draft.state(), name, to))?;
             }
             let copy = VolumeCopy {
                 id: id.to_owned(),
@@ -91,6 +80,27 @@ pub(super) fn execute(
     Ok(Reply::Done)
 }
 
+/// Checks that a copy can begin, apart from the [`disruption`] budget. `to` is the node that gets the data.
+///
+/// # Errors
+///
+/// Returns [`CommandError::VolumeNotCopied`] with the reason.
+pub fn check_copy(state: &State, volume: &Volume, to: Option<&NodeId>) -> Result<(), CommandError> {
+    let name = &volume.spec.name;
+    let reason = obstacle(state, volume, to).map(Cow::Borrowed).or_else(|| {
+        let to = to.filter(|to| moves(volume, to))?;
+        volume_copies::move_obstacle(state, name, to).map(Cow::Owned)
+    });
+    reason.map_or(Ok(()), |reason| {
+        let volume = name.clone();
+        Err(CommandError::VolumeNotCopied { volume, reason })
+    })
+}
+
+fn moves(volume: &Volume, to: &NodeId) -> bool {
+    volume.node.as_ref().is_some_and(|home| home != to)
+}
+
 fn check_unused(state: &State, volume: &str) -> Result<(), CommandError> {
     let users = volume_copies::affected(state, volume);
     let running = users.iter().filter(|task| {
@@ -108,7 +118,7 @@ fn check_unused(state: &State, volume: &str) -> Result<(), CommandError> {
 /// after the copy began.
 fn check_anonymous_volumes(state: &State, volume: &Volume) -> Result<(), CommandError> {
     let to = volume.copy.as_ref().and_then(|copy| copy.to.as_ref());
-    let Some(to) = to.filter(|to| volume.node.as_ref().is_some_and(|home| home != *to)) else {
+    let Some(to) = to.filter(|to| moves(volume, to)) else {
         return Ok(());
     };
     let would_leave_data = |run: &&Arc<Task>| {
@@ -185,8 +195,7 @@ fn obstacle(state: &State, volume: &Volume, to: Option<&NodeId>) -> Option<&'sta
     if node.status == NodeStatus::Down {
         return Some("the node is down");
     }
-    let moves = volume.node.as_ref().is_some_and(|home| home != to);
-    if !moves {
+    if !moves(volume, to) {
         return None;
     }
     if node.availability != Availability::Active {

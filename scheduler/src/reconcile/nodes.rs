@@ -7,7 +7,7 @@
 //! | down, service being removed | removed from the state; the node removes them when it returns |
 //! | down, bound to the node | unchanged: only that node has their data |
 //! | down, no other node is eligible | unchanged until one is |
-//! | drained, bound to the node | stopped, and restarted when the node is active again |
+//! | drained, bound to the node | stopped as the [`disruption`] budget allows, and restarted when the node is active again |
 //!
 //! Other containers of a drained node move as the update configuration says: see
 //! [`rollout`](super::rollout).
@@ -22,7 +22,7 @@ use wharfie_model::task::{DesiredState, StopRequest, Task, TaskState, TaskStatus
 
 use super::allocate::lease;
 use super::slot::{self, RerunCause};
-use super::{data, place, stop};
+use super::{data, disruption, place, stop};
 use crate::state::{Change, Draft, State, is_on_node};
 
 pub(super) fn pass(draft: &mut Draft<'_>) {
@@ -189,6 +189,7 @@ fn stop_bound(draft: &mut Draft<'_>, node: &Node, tasks: Vec<Arc<Task>>) {
             slot::rerun(draft, &task, DesiredState::Running, cause, &reason);
         }
     }
+    let live = disruption::admitted(draft, live);
     stop::suspend_in_order(draft, &live, &reason);
 }
 

@@ -27,7 +27,7 @@ use wharfie_model::data::Data;
 use wharfie_model::id::{NodeId, ServiceId};
 use wharfie_model::node::{Availability, Node, NodeStatus};
 use wharfie_model::service::{Service, ServiceSpec};
-use wharfie_model::task::{DesiredState, Task, TaskState, TaskStatus};
+use wharfie_model::task::{DesiredState, Task, TaskState, TaskStatus, WaitsFor};
 use wharfie_model::time::Timestamp;
 
 pub use self::avoid::{Avoidance, AvoidedNodes};
@@ -244,9 +244,15 @@ impl Placer {
         }
         let filter = Filter::new(spec, data).ok()?;
         let home = predecessor(state, task).map(|predecessor| predecessor.node.as_ref());
+        // The replacement of a drained container starts at once, so it needs all of its resources.
+        if home.is_none() && task.waits_for == WaitsFor::Nothing {
+            return None;
+        }
         let nodes = state.nodes.values().filter(|node| {
-            home.is_none_or(|home| home == Some(&node.id))
-                && !self.suspects.contains(&node.id)
+            home.map_or_else(
+                || !is_at_maximum(state, spec, task, &node.id, &[]),
+                |home| home == Some(&node.id),
+            ) && !self.suspects.contains(&node.id)
                 && filter.ineligible_reason(node).is_none()
                 && lacks(state, spec, task, &node.id).is_none()
         });
@@ -628,6 +634,47 @@ pub(crate) fn violates_constraints(spec: &ServiceSpec, node: &Node) -> bool {
 /// Returns whether a node accepts new containers and meets a service's constraints.
 pub(super) fn suits(spec: &ServiceSpec, node: &Node) -> bool {
     Filter::new(spec, &[]).is_ok_and(|filter| filter.ineligible_reason(node).is_none())
+}
+
+/// Returns the reason why a node cannot take over all of these containers, if their data comes along.
+pub fn refusal_of_group(state: &State, tasks: &[Arc<Task>], node: &Arc<Node>) -> Option<String> {
+    let mut capacity = NodeCapacity::of(state, node);
+    for task in tasks {
+        let Some(spec) = state.service_of(task).map(|service| &service.spec) else {
+            continue;
+        };
+        let claim = Claim::of(&spec.container);
+        let reason = match Filter::new(spec, &[]) {
+            Ok(filter) => filter
+                .ineligible_reason(node)
+                .or_else(|| capacity.lacks(&claim)),
+            Err(error) => return Some(error.to_string()),
+        };
+        if let Some(reason) = reason {
+            return Some(reason.explain());
+        }
+        capacity.reserve(&claim);
+        if is_at_maximum(state, spec, task, &node.id, tasks) {
+            let max = spec.placement.max_replicas_per_node;
+            return Some(format!("`max_replicas_per_node` of {} is {max}", spec.name));
+        }
+    }
+    None
+}
+
+/// Returns whether the service's other slots, on the node or `arriving` there, reach `max_replicas_per_node`.
+fn is_at_maximum(
+    state: &State,
+    spec: &ServiceSpec,
+    task: &Task,
+    node: &NodeId,
+    arriving: &[Arc<Task>],
+) -> bool {
+    let max = spec.placement.max_replicas_per_node as usize;
+    let present = state.node_tasks(node).filter(|it| holds_resources(it));
+    let others =
+        (present.chain(arriving)).filter(|it| it.service == task.service && it.slot != task.slot);
+    max > 0 && BTreeSet::from_iter(others.map(|it| it.slot)).len() >= max
 }
 
 /// The nodes of a global service.

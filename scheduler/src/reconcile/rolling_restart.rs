@@ -21,15 +21,15 @@ use wharfie_model::time::Timestamp;
 
 use super::gate::{self, Gate};
 use super::rollout::failure;
-use super::slot;
+use super::{disruption, slot};
 use crate::state::{Change, Draft, State};
 
 /// The containers that a restart has not reached yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PendingRestart {
     pub containers: u32,
-    /// What the containers are waiting for besides their turn: a dependency, or a restarted
-    /// container that has failed.
+    /// What the containers are waiting for besides their turn: a dependency, an unavailable replica,
+    /// or a restarted container that has failed.
     pub gate: Gate,
 }
 
@@ -41,9 +41,14 @@ pub fn pending(state: &State, service: &Service) -> Option<PendingRestart> {
         let reason = failure(state, task).filter(|_| !slot::is_serving(task))?;
         Some(format!("container {}: {reason}", task.slot))
     });
+    let gate = match failure.map_or_else(|| dependencies(state, service, restart), Gate::Failed) {
+        Gate::Open => disruption::exhausted(state, service)
+            .map_or(Gate::Open, |error| Gate::Waiting(error.to_string())),
+        closed => closed,
+    };
     Some(PendingRestart {
         containers: u32::try_from(restart.pending.len()).unwrap_or(u32::MAX),
-        gate: failure.map_or_else(|| dependencies(state, service, restart), Gate::Failed),
+        gate,
     })
 }
 
@@ -91,6 +96,9 @@ fn step(draft: &mut Draft<'_>, service: &Arc<Service>) -> Option<Timestamp> {
     for (serves, number, current) in next {
         if serves && (is_held || busy >= limit) {
             break;
+        }
+        if disruption::admit(draft, current.as_slice()).is_err() {
+            continue;
         }
         busy += 1;
         restart.pending.remove(&number);

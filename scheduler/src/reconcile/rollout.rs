@@ -33,6 +33,7 @@ use wharfie_model::time::Timestamp;
 
 pub use self::order::of_service as update_order;
 use self::outcome::RolloutOutcome;
+pub(crate) use self::progress::awaited_budget;
 pub use self::progress::{RolloutProgress, progress};
 use self::slots::{RolloutMode, Slot, SlotState};
 pub(crate) use self::slots::{failure, is_proven};
@@ -40,7 +41,7 @@ pub(crate) use self::stalled::pause_if_stalled;
 use super::allocate::reuse;
 use super::gate::{self, Gate};
 use super::place::{self, AvoidedNodes, Displaced, IneligibleReason};
-use super::{data, nodes, owners, slot, volume_copies};
+use super::{data, disruption, nodes, owners, slot, volume_copies};
 use crate::control_plane::steps;
 use crate::reconcile::cache::ReconcileCache;
 use crate::state::{Change, Draft, State, is_on_node};
@@ -458,13 +459,13 @@ fn advance(
             displaced.ineligible_reason(task) == Some(IneligibleReason::Drained)
         };
         let leaving: Vec<Arc<Task>> = slot.old.iter().filter(is_drained).cloned().collect();
-        stop(draft, service, slot, &leaving);
+        stop(draft, service, slot, &disruption::admitted(draft, leaving));
     }
     // The successor of a container with data has to wait for the same node.
     if is_pending {
         let is_drained = |task: &&Arc<Task>| data::drained_node(draft.state(), task).is_some();
         let staying: Vec<Arc<Task>> = slot.old.iter().filter(is_drained).cloned().collect();
-        stop(draft, service, slot, &staying);
+        stop(draft, service, slot, &disruption::admitted(draft, staying));
     }
     if gate::is_unmigrated(service, new) {
         return;
@@ -487,7 +488,9 @@ fn advance(
                 UpdateOrder::StopFirst if !slot.still_serves() => {
                     stop(draft, service, slot, &slot.old)
                 }
-                UpdateOrder::StopFirst if *free > 0 => {
+                UpdateOrder::StopFirst
+                    if *free > 0 && disruption::admit(draft, &slot.old).is_ok() =>
+                {
                     *free -= 1;
                     stop(draft, service, slot, &slot.old);
                 }
@@ -717,7 +720,12 @@ fn start_slots(
     let mut in_progress = 0;
     let mut delayed = None;
     let mut proven: Option<Timestamp> = None;
+    let mut is_budget_exhausted = false;
     for slot in slots {
+        if slot.awaited_budget(draft.state(), service).is_some() {
+            is_budget_exhausted = true;
+            continue;
+        }
         match slots::slot_state(draft.state(), service, slot, draft.now) {
             // A container of an older version that moves to another node is monitored too.
             SlotState::NotStarted => {
@@ -741,6 +749,8 @@ fn start_slots(
         .iter()
         .filter(|slot| slot.new.is_none())
         .filter(|slot| mode != RolloutMode::Paused || slot.displaced.is_some())
+        // An unavailable replica overtakes the slots that wait for it: the update may repair it.
+        .filter(|slot| !is_budget_exhausted || !slot.still_serves())
         .collect();
     if waiting.is_empty() {
         return proven;

@@ -2,6 +2,8 @@
 
 mod colocation;
 mod data;
+mod disruption;
+mod drain;
 mod failed_updates;
 mod fleet;
 mod global;

@@ -188,6 +188,23 @@ pub fn moving(state: &State, volume: &str, to: &NodeId) -> Vec<Arc<Task>> {
     [users(state, volume), followers(state, volume, to)].concat()
 }
 
+/// Returns one task of each slot that is [`moving`] with these volumes, preferably one that should run.
+pub fn moving_replicas(state: &State, volumes: &[String], to: &NodeId) -> Vec<Arc<Task>> {
+    let mut tasks: Vec<Arc<Task>> = (volumes.iter())
+        .flat_map(|name| moving(state, name, to))
+        .filter(|task| task.desired != DesiredState::Remove && slot::is_latest_run(state, task))
+        .collect();
+    tasks.sort_by_key(|it| {
+        (
+            it.service.clone(),
+            it.slot,
+            it.desired != DesiredState::Running,
+        )
+    });
+    tasks.dedup_by_key(|it| (it.service.clone(), it.slot));
+    tasks
+}
+
 /// Returns the tasks that do not mount a volume, but must follow its containers to this node.
 fn followers(state: &State, volume: &str, to: &NodeId) -> Vec<Arc<Task>> {
     let users = users(state, volume);

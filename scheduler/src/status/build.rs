@@ -25,7 +25,7 @@ use super::{ContainerStatus, ResourceStatus, ServicePhase, ServiceStatus, StackS
 use crate::assignment::joined_containers;
 use crate::reconcile::gate::{self, Gate, gate_of_task};
 use crate::reconcile::restart::{self, is_final};
-use crate::reconcile::{data, network_users, rolling_restart, slot};
+use crate::reconcile::{data, network_users, rolling_restart, rollout, slot};
 use crate::state::State;
 
 /// Returns all services and standalone containers, by stack and name. Containers outside any stack
@@ -485,6 +485,9 @@ fn paused(state: &State, service: &Service) -> Option<PhaseAndReason> {
 fn of_rollout(state: &State, service: &Service) -> PhaseAndReason {
     if let Some(paused) = paused(state, service) {
         return paused;
+    }
+    if let Some(error) = rollout::awaited_budget(state, service) {
+        return PhaseAndReason::waiting(error.to_string());
     }
     let watched = match service.rollout.phase {
         RolloutPhase::Updating => {

@@ -9,7 +9,7 @@ use wharfie_model::task::{DesiredState, Task, TaskState};
 use wharfie_model::time::Timestamp;
 
 use crate::control_plane::history;
-use crate::reconcile::rollout::progress;
+use crate::reconcile::rollout::{awaited_budget, progress};
 use crate::reconcile::slot;
 use crate::state::State;
 
@@ -53,7 +53,11 @@ pub(super) fn of(state: &State, service: &Service) -> Option<RolloutStatus> {
     }
     let is_hidden = match rollout.phase {
         RolloutPhase::Deploying => true,
-        RolloutPhase::Updating => service.has_automatic_update() && !rollout.affects_others(),
+        RolloutPhase::Updating => {
+            service.has_automatic_update()
+                && !rollout.affects_others()
+                && awaited_budget(state, service).is_none()
+        }
         RolloutPhase::Completed => rollout.reason.is_empty(),
         RolloutPhase::Canary
         | RolloutPhase::Paused

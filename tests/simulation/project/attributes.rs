@@ -257,6 +257,8 @@ fn update_policy(random: &mut Random) -> UpdatePolicy {
         start_timeout: duration(random, 5000),
         progress_deadline: duration(random, 8000),
         drain_timeout: duration(random, 2000),
+        // A clone keeps the other choices of the pinned seeds as they are.
+        max_unavailable: random.clone().happens(700).then_some(1),
         canary: random.happens(400).then(|| Canary {
             replicas: 1 + random.index(2) as u32,
             promote_after: duration(random, 3000),

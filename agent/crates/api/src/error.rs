@@ -6,6 +6,7 @@
 
 use http::{Response, StatusCode, header};
 use scheduler::control_plane::CommandError;
+use scheduler::reconcile::disruption::BudgetError;
 use thiserror::Error;
 use wharfie_api_types::docker::ErrorResponse;
 use wharfie_image::{ErrorKind, ImageError};
@@ -190,6 +191,8 @@ impl From<VolumeError> for EngineError {
 
 fn command_error_status(error: &CommandError) -> StatusCode {
     match error {
+        // As in Kubernetes' eviction API: the client may try again.
+        CommandError::OverBudget(BudgetError::Exhausted { .. }) => StatusCode::TOO_MANY_REQUESTS,
         CommandError::UnknownStack { .. }
         | CommandError::UnknownService { .. }
         | CommandError::UnknownContainer { .. }
@@ -219,6 +222,7 @@ fn command_error_status(error: &CommandError) -> StatusCode {
         | CommandError::VolumeChanged { .. }
         | CommandError::VolumeInUse { .. }
         | CommandError::VolumeNotCopied { .. }
+        | CommandError::OverBudget(BudgetError::TooSmall { .. })
         | CommandError::NodeHasData { .. }
         | CommandError::HostPath(_)
         | CommandError::DataNotLost { .. }

@@ -70,6 +70,10 @@ impl RequestBody for Empty {
     type Request = ApiRequest;
 }
 
+impl<T> RequestBody for Lines<T> {
+    type Request = ApiRequest;
+}
+
 impl RequestBody for Archive {
     type Request = ApiRequest;
 }

@@ -35,6 +35,8 @@ pub enum UnpackError {
     Read(#[source] io::Error),
     #[error("the archive's entry `{name}` {problem}")]
     Entry { name: String, problem: &'static str },
+    #[error("cannot store the data")]
+    Store(#[source] io::Error),
     #[error("cannot write `{name}`")]
     Write { name: String, source: io::Error },
 }

@@ -48,6 +48,7 @@ mod project;
 mod settings;
 mod systemd;
 mod tls;
+mod volume_move;
 
 use std::ffi::OsString;
 use std::pin::Pin;

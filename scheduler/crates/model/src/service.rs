@@ -233,6 +233,9 @@ pub struct UpdatePolicy {
     pub progress_deadline: Option<Duration>,
     /// How long open connections may drain before the stop signal.
     pub drain_timeout: Option<Duration>,
+    /// See [`Service::max_unavailable`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_unavailable: Option<u32>,
     /// Interval for polling the registry for a new image with the same name.
     pub follow: Option<Duration>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -543,6 +543,7 @@ fn service(stack_name: &str, line: &str, stack: &mut Stack) -> ServiceSpec {
                     canary.promote_after = Some(time);
                 }
             }
+            "max-unavailable" => spec.policy.max_unavailable = words.next().unwrap().parse().ok(),
             "two-by-two" => update(&mut spec).parallelism = 2,
             "delay" => update(&mut spec).delay = seconds(words.next().unwrap()),
             "monitor" => update(&mut spec).monitor = seconds(words.next().unwrap()),

@@ -188,6 +188,15 @@ impl SlotTally {
             service.rollout.phase,
             RolloutPhase::Updating | RolloutPhase::Canary | RolloutPhase::RollingBack
         );
+        // Tolerating this failure would not let any other slot proceed.
+        let blocked = self
+            .failures
+            .iter()
+            .find(|it| it.cause == FailureCause::Budget);
+        if let Some(failure) = blocked.filter(|_| in_progress) {
+            let (reason, cause) = (failure.reason.clone(), failure.cause);
+            return Some(RolloutOutcome::Failed { reason, cause });
+        }
         let config = service.update_config();
         if !in_progress || config.failure_action == FailureAction::Continue {
             return None;
@@ -278,6 +287,7 @@ pub(super) fn write(
                 update.is_some_and(|update| update.failure_action == FailureAction::Rollback);
             let reason = match cause {
                 _ if !wants_rollback => reason,
+                FailureCause::Budget => reason,
                 FailureCause::Nodes => {
                     format!("{reason}; no node could run the previous version either")
                 }

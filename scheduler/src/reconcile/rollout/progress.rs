@@ -6,6 +6,7 @@ use wharfie_model::task::TaskState;
 use wharfie_model::time::Timestamp;
 
 use super::slots::{self, RolloutMode, SlotState};
+use crate::reconcile::disruption::BudgetError;
 use crate::reconcile::gate::{self, Gate};
 use crate::reconcile::slot;
 use crate::state::State;
@@ -17,7 +18,7 @@ pub struct RolloutProgress {
     pub total: u32,
     /// When the next slot starts, if it is only waiting on a timer.
     pub next_at: Option<Timestamp>,
-    /// Reason why the first slot in progress has no node yet, or why the next one is not started.
+    /// Reason why the first slot in progress is waiting, or why the next one is not started.
     pub waits_for: Option<String>,
 }
 
@@ -36,6 +37,9 @@ pub fn progress(state: &State, service: &Service) -> RolloutProgress {
             SlotState::Failed(_) => {}
             SlotState::InProgress { .. } => {
                 is_busy = true;
+                if let Some(error) = slot.awaited_budget(state, service) {
+                    progress.waits_for = Some(error.to_string());
+                }
                 let new = slot.new.as_ref();
                 let pending = new.filter(|task| task.status.state == TaskState::Pending);
                 if let Some(new) = pending.filter(|_| progress.waits_for.is_none()) {
@@ -66,6 +70,17 @@ pub fn progress(state: &State, service: &Service) -> RolloutProgress {
     let next = updated_at.map(|at| at.plus(delay));
     progress.next_at = next.filter(|at| waits && *at > state.at);
     progress
+}
+
+/// Returns the reason why an update in progress may not stop its next container.
+pub(crate) fn awaited_budget(state: &State, service: &Service) -> Option<BudgetError> {
+    service
+        .max_unavailable()
+        .filter(|_| !service.rollout.has_ended())?;
+    let slots = slots::of(state, service, RolloutMode::Active);
+    slots
+        .iter()
+        .find_map(|slot| slot.awaited_budget(state, service))
 }
 
 #[cfg(test)]

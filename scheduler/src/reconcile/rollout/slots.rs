@@ -15,10 +15,12 @@ use std::time::Duration;
 use wharfie_model::node::{Availability, Node, NodeState, NodeStatus};
 use wharfie_model::quantity::plural;
 use wharfie_model::rollout::{MIN_RUN, RolloutPhase};
-use wharfie_model::service::Service;
+use wharfie_model::service::{Service, UpdateOrder};
 use wharfie_model::task::{DesiredState, HealthStatus, Task, TaskState, WaitsFor};
 use wharfie_model::time::Timestamp;
 
+use super::order;
+use crate::reconcile::disruption::{self, BudgetError};
 use crate::reconcile::gate::{self, Gate, wave};
 use crate::reconcile::place::{Displaced, IneligibleReason};
 use crate::reconcile::{restart, slot};
@@ -72,6 +74,16 @@ impl Slot {
         let serves =
             |task: &Arc<Task>| task.desired == DesiredState::Running && slot::is_serving(task);
         self.old.iter().any(serves)
+    }
+
+    /// Returns the reason why the old container may not stop for its prepared successor.
+    pub(super) fn awaited_budget(&self, state: &State, service: &Service) -> Option<BudgetError> {
+        let new = self.new.as_ref()?;
+        if new.desired != DesiredState::Ready || new.status.state != TaskState::Ready {
+            return None;
+        }
+        let error = disruption::check(state, &self.old).err()?;
+        (order::of_slot(state, service, self) == UpdateOrder::StopFirst).then_some(error)
     }
 
     /// Returns whether an older container is serving.
@@ -225,6 +237,8 @@ pub(super) enum FailureCause {
     /// The container's node, or the nodes that may be eligible, are unavailable: the previous version
     /// would have no node either.
     Nodes,
+    /// Other replicas are unavailable, and a rollback would wait for them too.
+    Budget,
 }
 
 /// Returns the state of a slot. Only task failures since the start of the rollout count.
@@ -254,6 +268,9 @@ pub(super) fn slot_state(
         return SlotState::Updated {
             since: new.status.at,
         };
+    }
+    if let Some(error) = slot.awaited_budget(state, service) {
+        return over_budget(state, service, new, &error, now);
     }
     let is_serving = slot::is_serving(new);
     if is_serving && slot.must_complete {
@@ -386,6 +403,28 @@ fn unobserved(
         ),
         recovery: Recovery::None,
         cause: FailureCause::Nodes,
+    })
+}
+
+/// Returns the state of a slot that waits for other replicas.
+fn over_budget(
+    state: &State,
+    service: &Service,
+    new: &Task,
+    error: &BudgetError,
+    now: Timestamp,
+) -> SlotState {
+    let since = (new.status.at)
+        .max(service.rollout.started_at)
+        .max(state.steady_since);
+    let until = since.plus(service.progress_deadline());
+    if until > now {
+        return SlotState::InProgress { until: Some(until) };
+    }
+    SlotState::Failed(SlotFailure {
+        reason: format!("container {} timed out {error}", new.slot),
+        recovery: Recovery::None,
+        cause: FailureCause::Budget,
     })
 }
 

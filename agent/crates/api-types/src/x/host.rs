@@ -27,6 +27,27 @@ pub struct ReadRequest {
     pub hooks: Vec<ContainerHooks>,
 }
 
+/// A line of the request `POST /x/host/volumes/{name}/send`: the pass to send next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum CopyPass {
+    /// The volume may be in use.
+    Early,
+    /// Its containers have stopped.
+    Last,
+}
+
+/// A line of the response to `POST /x/host/volumes/{name}/receive`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum CopyReceipt {
+    /// The pass is on disk. After the last one, the volume has the new data.
+    Stored(CopyPass),
+    Failed(String),
+}
+
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ContainerHooks {

@@ -228,7 +228,9 @@ fn unpack_error(error: UnpackError, path: &str, id: &ContainerId) -> EngineError
         UnpackError::Entry { .. } | UnpackError::Tar(_) => {
             bad_request(ErrorChain(&error).to_string())
         }
-        UnpackError::Read(_) | UnpackError::Write { .. } => EngineError::internal(&error),
+        UnpackError::Read(_) | UnpackError::Store(_) | UnpackError::Write { .. } => {
+            EngineError::internal(&error)
+        }
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use scheduler::control_plane::command::{ClusterUpdate, NodeUpdate};
+use scheduler::drain::DrainStatus;
 use scheduler::reconcile::data::survey::Listing;
 use scheduler::status::StackStatus;
 use scheduler::why::Why;
@@ -14,7 +15,7 @@ use wharfie_api_types::x::cluster::{
 use wharfie_api_types::x::container::ContainerDetails;
 use wharfie_api_types::x::event::HostEventLine;
 use wharfie_api_types::x::history::{HistoryAnswer, NodeSeries};
-use wharfie_api_types::x::host::{NodeActivity, ReadRequest};
+use wharfie_api_types::x::host::{CopyPass, CopyReceipt, NodeActivity, ReadRequest};
 use wharfie_api_types::x::ingress::IngressStatus;
 use wharfie_api_types::x::job::{JobRequested, JobSummary};
 use wharfie_api_types::x::node::{NodeRemoved, NodeView, TaskView};
@@ -251,6 +252,10 @@ described_endpoints! {
         NodeTasks { node } = GET "/x/nodes/{node}/tasks",
             state: Response, node: Manager, token: Allow, session: Deny, peer: Deny,
             request: Empty, response: Json<Vec<TaskView>>;
+        /// Describes what is left on a node, and where its volumes can move.
+        NodeDrain { node } = GET "/x/nodes/{node}/drain",
+            state: Response, node: Manager, token: Deny, session: Deny, peer: Deny,
+            request: Empty, response: Json<DrainStatus>;
         /// Changes a node.
         UpdateNode { node } = POST "/x/nodes/{node}",
             state: Lookup, node: Manager, token: Deny, session: Deny, peer: Deny,
@@ -405,6 +410,14 @@ described_endpoints! {
         WriteVolume { name } = POST "/x/host/volumes/{name}/write",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,
             request: Archive, response: Empty;
+        /// Sends a volume on this host in passes, each after a line of the request.
+        SendVolume { name } = POST "/x/host/volumes/{name}/send",
+            state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,
+            request: Lines<CopyPass>, response: Archive;
+        /// Receives the passes of a volume, and replaces its data on this host after the last one.
+        ReceiveVolume { name } = POST "/x/host/volumes/{name}/receive",
+            state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,
+            request: Archive, response: Lines<CopyReceipt>;
         /// Moves or stops this host's containers. The daemon exits soon after the response.
         Shutdown = POST "/x/host/shutdown",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,

@@ -12,6 +12,7 @@ use tokio::io::{AsyncWriteExt as _, copy, split};
 use wharfie_api_types::header::ERROR_TRAILER;
 use wharfie_model::node::NodeStatus;
 use wharfie_sys::body::Body;
+use wharfie_sys::error_chain::ErrorChain;
 
 use super::error::ProxyError;
 use crate::Context;
@@ -43,7 +44,12 @@ pub(super) async fn node_lost(context: &Context, target: &Target) -> ProxyError 
 /// Wraps a forwarded response body so that it is aborted if the node goes down or reports an error
 /// in a trailer.
 pub(super) fn body(context: Arc<Context>, target: Target, body: Incoming) -> Body {
-    let chunks = BodyStream::new(body).map(|frame| data_of(frame.map_err(io::Error::other)?));
+    let node = target.node.name().to_owned();
+    let lost = move |error: hyper::Error| {
+        tracing::debug!(error = %ErrorChain(&error), node, "a forwarded response has ended early");
+        io::Error::other(format!("the connection to node {node} was lost"))
+    };
+    let chunks = BodyStream::new(body).map(move |frame| data_of(frame.map_err(&lost)?));
     let node_lost = Box::pin(async move { node_lost(&context, &target).await });
     Body::from_stream(futures::stream::unfold(
         Some((chunks, node_lost)),

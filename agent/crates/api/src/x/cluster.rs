@@ -63,6 +63,11 @@ pub(crate) async fn route(
         E::ListNodes => Ok(Json(nodes(&context))),
         E::InspectNode { node } => Ok(Json(node_view(&context, node)?)),
         E::NodeTasks { node } => Ok(Json(tasks(&context, node)?)),
+        E::NodeDrain { node } => {
+            let state = context.state();
+            let node = find_node(&state, resolve_self(&context, node))?;
+            Ok(Json(scheduler::drain::of(&state, node)))
+        },
         E::UpdateNode { node } => update(&context, request, node).await,
         E::DeleteNode { node } => remove(&context, &request, node).await,
         E::CreateToken => ui_tokens::create(&context, request).await,

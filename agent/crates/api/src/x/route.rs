@@ -72,7 +72,7 @@ pub(crate) async fn data(
     dispatch! { endpoint, request;
         E::BackUpVolume { name } => volumes::back_up(&context, &request, name).await,
         E::RestoreVolume { name } => volumes::restore(&context, request, name).await,
-        E::MoveVolumes => volumes::relocate(&context, request).await,
+        E::MoveVolumes => volumes::relocate::run(&context, request).await,
         E::AdoptData => volumes::adopt(&context, request).await,
         E::DiscardData => volumes::discard(&context, request).await,
         E::ImageFiles => images::files(&context, &request),
@@ -117,6 +117,8 @@ pub(crate) async fn host(
         E::FormerLogs { name, id } => former::host_logs(&context, request, name, id).await,
         E::DeleteFormerLogs { name } => former::host_remove(&context, &request, name).await,
         E::ReadVolume { name } => volumes::host_read(&context, request, name).await,
+        E::SendVolume { name } => volumes::host_send(&context, request, name).await,
+        E::ReceiveVolume { name } => volumes::passes::receive(&context, name, request.take_body()).await,
         E::WriteVolume { name } => volumes::host_write(&context, request, name).await,
         E::Shutdown => super::shut_down_host(&context).await,
     }

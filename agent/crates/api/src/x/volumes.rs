@@ -3,38 +3,40 @@
 //! The manager that gets the request coordinates the copy:
 //!
 //! ```text
-//! [`CopyLease`] stops the containers ─► node with the data ══ archive ══► client, or the new node ─► they start
+//! [`CopyLease`] stops the containers ─► node with the data ══ archive ══► client ─► they start
 //! ```
 //!
 //! For a backup, containers go on if they can be paused, or have commands that make their files consistent.
+//! A [move](relocate) copies most of the data before it stops them.
 
 mod hooks;
 mod host;
 mod lease;
+pub(super) mod passes;
+pub(super) mod relocate;
+mod transfer;
 mod users;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::StreamExt as _;
 use futures::stream;
-use futures::{StreamExt as _, TryStreamExt as _};
 use http::StatusCode;
 use scheduler::control_plane::{Command, find_node};
-use scheduler::reconcile::volume_copies;
+use scheduler::reconcile::{disruption, volume_copies};
 use scheduler::state::State;
 use wharfie_api_types::x::host::{ContainerHooks, ReadRequest};
-use wharfie_api_types::x::volume::{AdoptRequest, DiscardRequest, MoveRequest};
+use wharfie_api_types::x::volume::{AdoptRequest, DiscardRequest};
 use wharfie_archive::pack::ARCHIVE_END;
 use wharfie_model::data::Contents;
-use wharfie_model::data::Data;
 use wharfie_model::id::{ContainerId, NodeId};
 use wharfie_model::node::NodeStatus;
 use wharfie_model::task::{Task, TaskState};
 use wharfie_model::volume::Volume;
 use wharfie_sys::body::Body;
-use wharfie_sys::error_chain::ErrorChain;
 
 use self::host::Chunks;
 use self::lease::CopyLease;
@@ -54,6 +56,8 @@ pub(crate) use self::lease::abort_leftovers;
 
 /// A node deletes an old copy as soon as it gets the assignment.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a backup waits for another replica to become healthy.
+const REPLICA_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// How files are kept consistent during a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,6 +104,16 @@ pub(super) async fn host_write(
     Ok(Empty)
 }
 
+/// `POST /x/host/volumes/{name}/send`
+pub(super) async fn host_send(
+    context: &Context,
+    mut request: ApiRequest,
+    name: &str,
+) -> ApiResult<Archive> {
+    let chunks = passes::send(context, name, request.take_body()).await?;
+    Ok(Archive(response::archive(&request, chunks)))
+}
+
 /// Appends the end-of-archive marker.
 fn with_end(chunks: Chunks) -> Chunks {
     let end = stream::iter([Ok(Bytes::from_static(ARCHIVE_END))]);
@@ -115,6 +129,7 @@ pub(super) async fn open(
     root: &str,
     quiescence: Quiescence,
 ) -> Result<Chunks, EngineError> {
+    wait_for_starting_replicas(context, names).await;
     let state = context.state();
     let homes = names.iter().map(|name| home(&state, name));
     let mut homes: BTreeSet<&NodeId> = homes.collect::<Result<_, _>>()?;
@@ -168,6 +183,18 @@ pub(super) async fn open(
         Some(lease) => lease.until_end_of(chunks, users),
         None => chunks,
     })
+}
+
+/// Lets the replica of the previous backup return before the next one stops. A replica that stays
+/// down does not prevent a backup, which is then needed most.
+async fn wait_for_starting_replicas(context: &Context, volumes: &[String]) {
+    let may_stop = wait_for_state(context, |state| {
+        let users = volumes
+            .iter()
+            .flat_map(|name| volume_copies::users(state, name));
+        (!disruption::awaits_starting_replica(state, &Vec::from_iter(users))).then_some(())
+    });
+    let _ = tokio::time::timeout(REPLICA_TIMEOUT, may_stop).await;
 }
 
 /// Returns the node that has a volume's data.
@@ -226,156 +253,6 @@ pub(super) async fn restore(
     users.resume(context).await;
     restored?;
     Ok(Empty)
-}
-
-/// `POST /x/volumes/move`
-pub(super) async fn relocate(
-    context: &Arc<Context>,
-    mut request: JsonRequest<MoveRequest>,
-) -> ApiResult<Empty> {
-    let MoveRequest {
-        volumes,
-        node: wanted,
-        overwrite,
-    } = request.json().await?;
-    let (state, node) = (context.state(), node_id(context, &wanted)?);
-    for name in &volumes {
-        let Some(volume) = state.volumes.get(name) else {
-            return Err(EngineError::NoSuchVolume(name.clone()));
-        };
-        check_single_copy(&state, name)?;
-        let stranded = volume_copies::stranded(&state, name, &node);
-        if let Some(task) = stranded.filter(|_| volume.node.as_ref() != Some(&node)) {
-            let container = &task.name;
-            return Err(EngineError::Hinted {
-                status: StatusCode::CONFLICT,
-                message: format!(
-                    "container {container} would have to move with volume {name}, but only containers created by `wharfie up` can move"
-                ),
-                hint: Some(format!(
-                    "Remove the container, move the volume, and create the container again on {wanted}."
-                )),
-            });
-        }
-        let cut_off = volume_copies::cut_off_borrower(&state, name, &node);
-        if let Some(task) = cut_off.filter(|_| volume.node.as_ref() != Some(&node)) {
-            let container = &task.name;
-            return Err(EngineError::Hinted {
-                status: StatusCode::CONFLICT,
-                message: format!(
-                    "container {container} would have to move with volume {name}, but a container in its `volumes_from` has exited, or was removed or replaced"
-                ),
-                hint: Some("Run `wharfie down`, move the volume, and run `wharfie up`.".to_owned()),
-            });
-        }
-        // The copy checks this too, but the containers of earlier volumes would have stopped by then.
-        let obstacle = volume_copies::move_obstacle(&state, name, &node);
-        if let Some(reason) = obstacle.filter(|_| volume.node.as_ref() != Some(&node)) {
-            let text = format!("cannot move volume {name} to node {wanted}: {reason}");
-            return Err(EngineError::Conflict(text));
-        }
-        if volume.found_on.contains(&node) && !overwrite {
-            return Err(EngineError::Hinted {
-                status: StatusCode::CONFLICT,
-                message: format!(
-                    "node {wanted} already has different data in a volume named {name}"
-                ),
-                hint: Some(format!(
-                    "Use that data with `wharfie volume adopt {name} {wanted}`, or replace it with `--overwrite`."
-                )),
-            });
-        }
-    }
-    if let Some((container, stays)) = volume_copies::left_behind(&state, &volumes, &node) {
-        let hint = match &stays {
-            Data::Volume { name } => format!("Move `{name}` with the same command."),
-            Data::HostPath { path, .. } => format!(
-                "Run `wharfie down`, copy the files to the node, and run `wharfie volume adopt {path} {wanted}` first."
-            ),
-            Data::AnonymousVolumes { .. } => {
-                "Anonymous volumes cannot be moved. Put their data in a named volume, and discard them with `up --force-recreate --renew-anon-volumes`.".to_owned()
-            }
-        };
-        return Err(EngineError::Hinted {
-            status: StatusCode::CONFLICT,
-            message: format!(
-                "container {container} would have to move too, but it uses {stays}, which would stay behind"
-            ),
-            hint: Some(hint),
-        });
-    }
-    let users = VolumeUsers::of_move(context, &volumes, &node).await;
-    move_volumes(context, &volumes, &node).await?;
-    users.resume(context).await;
-    Ok(Empty)
-}
-
-/// Moves all of the volumes or none: a container cannot run while its volumes are on different nodes.
-async fn move_volumes(
-    context: &Arc<Context>,
-    names: &[String],
-    to: &NodeId,
-) -> Result<(), EngineError> {
-    let state = context.state();
-    let mut moving = Vec::new();
-    for name in names {
-        if home(&state, name)? != to && !moving.contains(name) {
-            moving.push(name.clone());
-        }
-    }
-    let Some((first, others)) = moving.split_first() else {
-        return Ok(());
-    };
-    super::deploy::wait_for_restored_workers(context).await?;
-    for name in &moving {
-        wait_for_cleanup(context, name, to).await;
-    }
-    let lease = CopyLease::begin(context, first, others, Some(to.clone())).await?;
-    for name in &moving {
-        transfer(context, &lease, name, to).await?;
-    }
-    lease.finish().await?;
-    // A leader of an earlier release finishes only the first volume.
-    let state = context.state();
-    match others
-        .iter()
-        .find(|name| home(&state, name).ok() != Some(to))
-    {
-        Some(name) => Err(EngineError::Conflict(format!(
-            "volume {first} has moved, but {name} has not: run the command again in a minute"
-        ))),
-        None => Ok(()),
-    }
-}
-
-async fn transfer(
-    context: &Arc<Context>,
-    lease: &CopyLease,
-    name: &str,
-    to: &NodeId,
-) -> Result<(), EngineError> {
-    let state = context.state();
-    let from = home(&state, name)?;
-    // Another command may have moved it before the lease began.
-    if from == to {
-        return Ok(());
-    }
-    let request = ReadRequest {
-        root: ".".to_owned(),
-        ..ReadRequest::default()
-    };
-    let chunks = read_from(context, from, name, request).await?;
-    // A read error at the source also fails the request to the destination, which is not at fault.
-    let read_error = Arc::new(OnceLock::new());
-    let noted = read_error.clone();
-    let chunks = chunks.inspect_err(move |error| drop(noted.set(ErrorChain(error).to_string())));
-    let written = write_to(context, to, name, lease.watch(with_end(chunks.boxed()))).await;
-    if let Some(error) = read_error.get() {
-        let from = (state.nodes.get(from)).map_or(from.as_str(), |node| node.name());
-        let text = format!("cannot read volume {name} on node {from}, where it stays: {error}");
-        return Err(EngineError::Unavailable(text));
-    }
-    written
 }
 
 /// `POST /x/volumes/adopt`

@@ -31,7 +31,7 @@ pub fn receive(
 ) -> Result<(), UnpackError> {
     let receiver = Receiver {
         archive: Tarball::new(input),
-        pool: File::open(pool).map_err(pool_error)?.into(),
+        pool: File::open(pool).map_err(UnpackError::Store)?.into(),
         current: None,
         on_pass,
     };
@@ -76,7 +76,7 @@ impl<R: Read, F: FnMut() -> io::Result<()>> Archive for Receiver<R, F> {
     fn next_entry(&mut self) -> Result<Option<TarEntry>, UnpackError> {
         while let Some(entry) = self.archive.next_entry()? {
             match Instruction::parse(&entry.name) {
-                Some(instruction) => self.execute(instruction).map_err(pool_error)?,
+                Some(instruction) => self.execute(instruction).map_err(UnpackError::Store)?,
                 None => return Ok(Some(entry)),
             }
         }
@@ -96,11 +96,6 @@ impl<R: Read, F: FnMut() -> io::Result<()>> Archive for Receiver<R, F> {
         renameat(&self.pool, name.as_str(), to.parent, to.name)?;
         Ok(Some(file))
     }
-}
-
-fn pool_error(source: io::Error) -> UnpackError {
-    let name = "the copy".to_owned();
-    UnpackError::Write { name, source }
 }
 
 fn nothing_selected() -> io::Error {

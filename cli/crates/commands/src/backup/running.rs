@@ -60,8 +60,9 @@ impl RunningBefore {
         Ok(())
     }
 
-    /// Warns about the containers that have since failed or are still waiting to start.
-    pub(crate) async fn warn_about_stopped(self, client: &Client) -> Result<(), CliError> {
+    /// Warns about the containers that have since failed or are still waiting to start, and returns
+    /// whether there are any.
+    pub(crate) async fn warn_about_stopped(self, client: &Client) -> Result<bool, CliError> {
         let containers: Vec<ContainerSummary> = client.get("/containers/json?all=1").await?;
         let is_down = |container: &&ContainerSummary| {
             let is_up = matches!(container.state.as_str(), "running" | "paused");
@@ -75,7 +76,7 @@ impl RunningBefore {
                 "warning: container {name} did not restart: {status}"
             ));
         }
-        Ok(())
+        Ok(containers.iter().any(|it| is_down(&it)))
     }
 }
 

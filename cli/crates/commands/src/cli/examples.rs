@@ -289,7 +289,7 @@ const EXAMPLES: &[(&str, &[Example])] = &[
         &[
             (
                 "Move a node's containers elsewhere before maintenance",
-                "node update --availability drain node2",
+                "node drain --wait node2",
             ),
             (
                 "Label a node for use in placement constraints",

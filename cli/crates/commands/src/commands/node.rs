@@ -1,5 +1,6 @@
 //! `node`: lists, inspects and changes the cluster's nodes, using Swarm's columns and terminology.
 
+mod drain;
 mod ls;
 mod pretty;
 mod ps;
@@ -49,6 +50,8 @@ enum Command {
     },
     /// List containers running on one or more nodes (by default, the current node)
     Ps(ps::Args),
+    /// Move the containers of a node to other nodes, and place no new ones on it
+    Drain(drain::Args),
     /// Update a node
     Update {
         /// Availability of the node; `drain` also moves its containers to other nodes
@@ -106,6 +109,7 @@ impl Args {
                 inspect_all(&client, &nodes, format.as_ref(), path).await
             }
             Command::Ps(args) => args.run(&client).await,
+            Command::Drain(args) => args.run(&client).await,
             Command::Update {
                 availability,
                 role,
@@ -122,6 +126,9 @@ impl Args {
                 };
                 update_node(&client, &node, &update).await?;
                 output::line(&node);
+                if update.availability == Some(Availability::Drain) {
+                    drain::warn_about_budget(&client, &node).await?;
+                }
                 warn_about_cluster(&client).await;
                 Ok(ExitCode::SUCCESS)
             }

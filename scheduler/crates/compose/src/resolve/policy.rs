@@ -15,11 +15,12 @@ use crate::lint::Allowances;
 use crate::lint::Rule;
 
 /// The keys of `x-wharfie` in a service.
-pub(crate) const SERVICE_SETTINGS: [&str; 13] = [
+pub(crate) const SERVICE_SETTINGS: [&str; 14] = [
     "allow",
     "backup",
     "canary",
     "ingress",
+    "max_unavailable",
     "min_healthy",
     "start_timeout",
     "progress_deadline",
@@ -41,10 +42,32 @@ impl Resolver<'_> {
             start_timeout: self.policy_duration(settings, "start_timeout"),
             progress_deadline: self.policy_duration(settings, "progress_deadline"),
             drain_timeout: self.policy_duration(settings, "drain_timeout"),
+            max_unavailable: self.max_unavailable(service, settings),
             follow: self.follow(settings),
             canary: self.canary(service, settings),
             backup: self.backup(settings),
         }
+    }
+
+    /// Parses `max_unavailable: 1`.
+    fn max_unavailable(&mut self, service: &Node, settings: &Node) -> Option<u32> {
+        let node = settings.get("max_unavailable")?;
+        let limit = node.as_str().and_then(|text| text.parse().ok());
+        let is_replicated = matches!(deploy::mode(service), ServiceMode::Replicated { .. })
+            && settings.get("schedule").is_none();
+        let (title, help) = match limit {
+            Some(1..) if is_replicated => return limit,
+            Some(1..) => (
+                "`max_unavailable` applies only to replicated services",
+                "remove it from global services and jobs",
+            ),
+            Some(0) | None => (
+                "`max_unavailable` must be a number of replicas, at least 1",
+                "for a quorum of three, write `max_unavailable: 1`",
+            ),
+        };
+        self.problems.error(node.span, title).set_help(help);
+        None
     }
 
     /// Parses `follow: 10m`; zero disables it.

@@ -622,6 +622,12 @@ fn domains_route_to_a_service() {
 fn x_wharfie_has_limits_for_updates() {
     let policy =
         service("x-wharfie: {drain_timeout: 30s, min_healthy: 1m, allow: [latest]}").policy;
+    assert_eq!(
+        service("x-wharfie: {max_unavailable: 2}")
+            .policy
+            .max_unavailable,
+        Some(2)
+    );
     assert_eq!(policy.drain_timeout, Some(Duration::from_secs(30)));
     assert_eq!(policy.min_healthy, Some(Duration::from_secs(60)));
     assert_eq!(policy.start_timeout, None);

@@ -8,6 +8,8 @@ use super::{
     AnonymousVolumes, Canary, FailureAction, Service, ServiceMode, ServiceSpec, UpdateConfig,
     UpdateOrder,
 };
+use crate::container::MountSource;
+use crate::content_template::is_template;
 use crate::rollout::{MIN_RUN, PhaseStart, RolloutPhase, min_run};
 use crate::task::{DRAIN_TIMEOUT, StopRequest, Task};
 use crate::time::Timestamp;
@@ -203,8 +205,40 @@ impl Service {
     }
 
     /// Returns how many of the service's containers may be replaced or restarted at a time. Without
-    /// `update_config`, that is a quarter.
+    /// `update_config`, that is a quarter. With `stop-first`, [`Self::max_unavailable`] limits it.
     pub fn parallelism(&self, containers: usize) -> usize {
+        let stops_first = self.update_config().order == UpdateOrder::StopFirst;
+        let limit = self.max_unavailable().filter(|_| stops_first);
+        (self.configured_parallelism(containers)).min(limit.unwrap_or(usize::MAX))
+    }
+
+    /// Returns how many replicas may be unavailable after a planned stop, or `None` for no limit.
+    ///
+    /// Replicas that each have their own data may be the members of a quorum, so their default is
+    /// the parallelism of their updates.
+    pub fn max_unavailable(&self) -> Option<usize> {
+        let ServiceMode::Replicated { replicas } = self.spec.mode else {
+            return None;
+        };
+        let replicas = replicas as usize;
+        let limit = match self.spec.policy.max_unavailable {
+            Some(limit) => limit.max(1) as usize,
+            None if replicas >= MIN_QUORUM_REPLICAS && self.has_data_per_replica() => {
+                self.configured_parallelism(replicas)
+            }
+            None => return None,
+        };
+        (limit < replicas).then_some(limit)
+    }
+
+    fn has_data_per_replica(&self) -> bool {
+        let mut writable = self.spec.container.mounts.iter().filter(|it| !it.read_only);
+        writable.any(|mount| {
+            matches!(&mount.source, MountSource::Volume { name: source, .. } | MountSource::Bind { path: source, .. } if is_template(source) && source.contains(".Task.Slot"))
+        })
+    }
+
+    fn configured_parallelism(&self, containers: usize) -> usize {
         if self.has_automatic_update() {
             return (containers / 4).max(1);
         }
@@ -246,3 +280,5 @@ impl Service {
 /// Timeout for each step of a new container; a health check may additionally take its
 /// `start_period`.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+/// The smallest group that keeps a majority without one of its members.
+const MIN_QUORUM_REPLICAS: usize = 3;

@@ -43,7 +43,7 @@ use crate::upload::Upload;
 use crate::{Context, paused_for_copy};
 
 /// Number of chunks buffered for a slow client.
-const CHUNK_QUEUE_LEN: usize = 16;
+pub(super) const CHUNK_QUEUE_LEN: usize = 16;
 /// Timeout for a post-backup command. A slower command continues without the client.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(60);
 

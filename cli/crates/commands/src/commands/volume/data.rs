@@ -14,6 +14,7 @@ use crate::backup::{self, EncryptionArgs, PassphraseArgs, RunningBefore};
 use crate::commands::CommandResult;
 use crate::deploy;
 use crate::project::Context;
+use crate::volume_move::VolumeMover;
 
 /// Back up a volume's data; containers that use it are stopped or paused meanwhile
 #[derive(Debug, clap::Args)]
@@ -92,11 +93,8 @@ impl MoveArgs {
             node: self.node,
             overwrite: self.overwrite,
         };
-        let running = RunningBefore::list(&client, &request.volumes).await?;
-        let moving = client.send(Method::POST, "/x/volumes/move", &request);
-        deploy::cancellable(moving).await?;
-        running.warn_about_killed(&client).await?;
-        running.warn_about_stopped(&client).await?;
+        let mut mover = VolumeMover::default();
+        while !deploy::cancellable(mover.attempt(&client, &request)).await? {}
         for volume in &request.volumes {
             output::line(volume);
         }

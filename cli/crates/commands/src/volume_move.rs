@@ -1,0 +1,52 @@
+//! Requests the move of volumes, for `volume move` and `node drain`.
+
+use std::time::Duration;
+
+use hyper::{Method, StatusCode};
+use wharfie_api_types::x::volume::MoveRequest;
+use wharfie_client::Client;
+use wharfie_output as output;
+
+use crate::backup::RunningBefore;
+use crate::error::CliError;
+
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// Remembers what it has printed, so that a long wait takes one line.
+#[derive(Default)]
+pub(crate) struct VolumeMover {
+    last_reason: String,
+}
+
+impl VolumeMover {
+    /// Returns whether the volumes have moved. If the disruption budget does not allow that yet,
+    /// says why, and returns when it is time for the next attempt.
+    pub(crate) async fn attempt(
+        &mut self,
+        client: &Client,
+        request: &MoveRequest,
+    ) -> Result<bool, CliError> {
+        let running = RunningBefore::list(client, &request.volumes).await?;
+        match client.send(Method::POST, "/x/volumes/move", request).await {
+            Err(error) if error.status() == Some(StatusCode::TOO_MANY_REQUESTS.as_u16()) => {
+                let reason = format!("Volume {}: {error}", request.volumes.join(", "));
+                if reason != self.last_reason {
+                    output::note(&reason);
+                    self.last_reason = reason;
+                }
+                tokio::time::sleep(RETRY_DELAY).await;
+                return Ok(false);
+            }
+            result => result?,
+        }
+        running.warn_about_killed(client).await?;
+        if running.warn_about_stopped(client).await? {
+            let volumes = request.volumes.join(", ");
+            let error = CliError::new(format!(
+                "the data of {volumes} has moved, but a container has not started again"
+            ));
+            return Err(error.hint("`wharfie why` shows the cause."));
+        }
+        Ok(true)
+    }
+}

@@ -1,0 +1,135 @@
+//! `node drain` empties a node, and maintenance keeps a quorum of a service's replicas.
+
+use std::io::{BufRead as _, BufReader};
+use std::process::Stdio;
+
+use super::data::SLEEP;
+use crate::support::cluster::Cluster;
+use crate::support::{Host, binary};
+
+const MEMBERS: &str = "\
+services:
+  db:
+    image: busybox:1.35
+    init: true
+    command: sleep 1000000
+    volumes: ['data:/data', 'wal:/wal']
+    deploy: {replicas: 3}
+volumes:
+  data: {name: 'data-{{.Task.Slot}}'}
+  wal: {name: 'wal-{{.Task.Slot}}'}
+";
+
+/// Returns the names and nodes of the running containers.
+fn running(host: &Host) -> Vec<(String, String)> {
+    let shown = host
+        .wharfie("-p app ps --status running --format {{.Name}},{{.Node}}")
+        .succeeds();
+    let rows = shown
+        .stdout
+        .lines()
+        .map(|line| line.split_once(',').unwrap());
+    rows.map(|(name, node)| (name.to_owned(), node.to_owned()))
+        .collect()
+}
+
+#[test]
+fn a_drain_takes_the_volumes_along() {
+    let cluster = Cluster::of(1, 1);
+    let host = cluster.host(0);
+    host.compose("app", MEMBERS, "up -d").succeeds();
+    let in_each = |script: &str| {
+        let run = |slot| {
+            host.wharfie_with(&[
+                "container",
+                "exec",
+                &format!("app-db-{slot}"),
+                "sh",
+                "-c",
+                script,
+            ])
+        };
+        [1, 2, 3].map(|slot| run(slot).succeeds().stdout)
+    };
+    in_each("head -c 99999 /dev/urandom | tee /data/file >/wal/file");
+    let before = in_each("sha256sum /data/file /wal/file");
+    for (from, to) in [("node0", "node1"), ("node1", "node0")] {
+        let line = format!("node drain --wait --move-volumes {from}");
+        let placed = running(host);
+        host.wharfie(&format!("--dry-run {line}"))
+            .succeeds()
+            .says(&format!(" to {to}"));
+        assert_eq!(running(host), placed);
+        host.wharfie(&line).succeeds().never_says("is not running");
+        assert_eq!(
+            Vec::from_iter(running(host).into_iter().map(|it| it.1)),
+            [to; 3]
+        );
+        assert_eq!(in_each("sha256sum /data/file /wal/file"), before);
+        host.wharfie(&format!("node update --availability active {from}"))
+            .succeeds();
+    }
+    host.wharfie("-p app down -v").succeeds();
+}
+
+#[test]
+fn a_drain_says_what_it_cannot_move() {
+    let cluster = Cluster::of(1, 1);
+    let host = cluster.host(0);
+    let file =
+        format!("services: {{db: {{image: busybox:1.35, {SLEEP}, volumes: [/data], scale: 2}}}}");
+    host.compose("app", &file, "up -d").succeeds();
+    host.wharfie("container run -d --init --network none --name alone busybox:1.35 sleep 1000000")
+        .succeeds();
+    let refused = host.wharfie("node drain --move-volumes node0");
+    refused
+        .fails_with(1)
+        .says("the anonymous volumes of `app-db-");
+    assert_eq!(
+        host.wharfie("node ls --format {{.Availability}}").stdout,
+        "Active\nActive\n"
+    );
+    let drained = host.wharfie("node drain --wait node0").fails_with(1);
+    drained
+        .says("is not running: its node cannot run it: drained")
+        .says("still running on node node0: alone");
+    host.wharfie("container rm -f alone").succeeds();
+    host.wharfie("node drain --wait node0").succeeds();
+    host.wharfie("-p app down -v").succeeds();
+}
+
+#[test]
+fn maintenance_waits_for_a_member_that_is_away() {
+    let cluster = Cluster::of(1, 2);
+    let host = cluster.host(0);
+    host.compose("app", MEMBERS, "up -d").succeeds();
+    let placed = running(host);
+    let [first, second, third] = [0, 1, 2].map(|index| &placed[index].1);
+    let waiting = "waiting for app-db-1 to be available";
+    host.wharfie(&format!("node drain --wait {first}"))
+        .succeeds();
+    let blocked = host.wharfie(&format!("node drain --wait --wait-timeout 5 {second}"));
+    blocked
+        .fails_with(1)
+        .says(waiting)
+        .says("is not empty after 5 seconds");
+    host.wharfie("-p app why db").says(waiting);
+
+    let mut command = host.command(binary());
+    command.args(["volume", "move", "data-2", "wal-2", third]);
+    let mut moving = command.stderr(Stdio::piped()).spawn().unwrap();
+    let mut notes = BufReader::new(moving.stderr.take().unwrap()).lines();
+    let note = notes.next().unwrap().unwrap();
+    assert!(note.contains(waiting), "{note}");
+    assert_eq!(running(host), placed[1..]);
+    for node in [second, first] {
+        host.wharfie(&format!("node update --availability active {node}"))
+            .succeeds();
+    }
+    assert!(moving.wait().unwrap().success());
+    assert_eq!(&running(host)[1].1, third);
+
+    let together = host.wharfie(&format!("volume move data-2 wal-2 data-3 wal-3 {second}"));
+    together.fails_with(1).says("would stop together");
+    host.wharfie("-p app down -v").succeeds();
+}
