@@ -607,7 +607,7 @@ fn empty(directory: &Path) -> Result<(), String> {
 }
 
 /// Returns a container's cgroups in every hierarchy.
-fn cgroups(id: &str) -> Vec<PathBuf> {
+pub(crate) fn cgroups(id: &str) -> Vec<PathBuf> {
     let found = Command::new("find")
         .args([
             "/sys/fs/cgroup",

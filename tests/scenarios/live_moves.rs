@@ -3,7 +3,7 @@
 use std::fs;
 
 use crate::support::cluster::{Cluster, secs};
-use crate::support::{binary, eventually};
+use crate::support::{Host, binary, cgroups, eventually};
 
 const FILE: &str = "\
 services:
@@ -156,4 +156,16 @@ fn a_move_fails_if_the_container_cannot_run_on_the_new_node() {
     let _listener = cluster.host(1).tcp_listener("0.0.0.0:8080");
     relocate().says("has moved, but a container has not started again");
     host.wharfie("-p app down -v").succeeds();
+}
+
+/// The nodes of `examples/cluster`, like these hosts, share one cgroup hierarchy.
+#[test]
+fn the_old_node_leaves_the_new_cgroup_of_a_moved_container_alone() {
+    let host = Host::new();
+    host.compose("app", FILE, "up -d").succeeds();
+    let cgroup = cgroups(host.inspect("app-db-1")["Id"].as_str().unwrap()).remove(0);
+    host.wharfie("-p app stop").succeeds();
+    fs::create_dir_all(&cgroup).unwrap();
+    host.wharfie("-p app down -v").succeeds();
+    fs::remove_dir(&cgroup).unwrap();
 }

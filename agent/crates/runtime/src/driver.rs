@@ -648,6 +648,10 @@ impl Containers {
         let path = if let Some(state) = self.live_state(id)? {
             state.cgroup
         } else if let Some(run) = record::salvage::<RunRecord>(&directory, record::RUN)? {
+            let exit = record::salvage::<ExitRecord>(&directory, record::EXIT)?;
+            if exit.is_some_and(|exit| exit.task == run.task && exit.has_removed_cgroup) {
+                return Ok(None);
+            }
             run.cgroup
         } else if let Some(spec) = record::salvage::<Spec>(&directory, record::CONFIG)? {
             shim::cgroup_of(&spec, id.as_str())

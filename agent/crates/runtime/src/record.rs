@@ -66,6 +66,10 @@ pub(super) struct RunRecord {
 pub(super) struct ExitRecord {
     pub(super) task: TaskId,
     pub(super) exit: Exit,
+    /// If so, a cgroup at the same path is another node's: a container keeps its ID when it moves, and
+    /// nodes in namespaces share a kernel.
+    #[serde(default)]
+    pub(super) has_removed_cgroup: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -173,6 +173,7 @@ impl Containers {
         let record = ExitRecord {
             task: run.task,
             exit: unknown_exit(),
+            has_removed_cgroup: true,
         };
         record::write(&directory, record::EXIT, &record, Durability::Synced)
             .map_err(io_error("write", &directory.join(record::EXIT)))

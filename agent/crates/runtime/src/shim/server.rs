@@ -446,11 +446,12 @@ impl Server {
         };
         self.container.streams.finish_log();
         // If this fails, the agent removes the cgroup together with the container.
-        let _ = self.container.cgroup.remove();
+        let has_removed_cgroup = self.container.cgroup.remove().is_ok();
         self.reap();
         let record = ExitRecord {
             task: self.request.task.clone(),
             exit: self.exit(code, oom_killed),
+            has_removed_cgroup,
         };
         let written = record::write(
             &self.request.directory,
