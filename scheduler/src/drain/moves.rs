@@ -1,7 +1,6 @@
 //! Chooses new nodes for the named volumes of a node.
 //!
-//! Volumes move together if a container needs several of them. They go to the node with the fewest
-//! replicas of the same services, and then with the fewest containers.
+//! Volumes move together if a container needs several of them. They go to the node with the lowest [`load`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -153,22 +152,19 @@ fn companions(state: &State, name: &str) -> Vec<String> {
         .collect()
 }
 
-/// Returns the number of the node's rivals, and of all its containers. Rivals are the replicas of the
-/// services that would move or, for unused volumes, the other volumes of their stack.
-fn load(state: &State, volumes: &[String], node: &Node) -> (usize, usize) {
+/// Counts what a node has: replicas of the services that would move, volumes of the same stack, and
+/// containers. The volumes stand in for replicas that have been removed, and may return.
+fn load(state: &State, volumes: &[String], node: &Node) -> [usize; 3] {
     let moving = volume_copies::moving_replicas(state, volumes, &node.id);
     let present = || {
         state
             .node_tasks(&node.id)
             .filter(|task| task.desired != DesiredState::Remove && slot::is_latest_run(state, task))
     };
-    let rivals = match volumes.first().and_then(|name| state.volumes.get(name)) {
-        Some(own) if moving.is_empty() => (state.volumes.values())
-            .filter(|it| it.stack == own.stack && it.node.as_ref() == Some(&node.id))
-            .count(),
-        _ => present()
-            .filter(|task| moving.iter().any(|it| it.service == task.service))
-            .count(),
-    };
-    (rivals, present().count())
+    let replicas = present().filter(|task| moving.iter().any(|it| it.service == task.service));
+    let own = volumes.first().and_then(|name| state.volumes.get(name));
+    let of_stack = (state.volumes.values()).filter(|it| {
+        own.is_some_and(|own| own.stack == it.stack) && it.node.as_ref() == Some(&node.id)
+    });
+    [replicas.count(), of_stack.count(), present().count()]
 }

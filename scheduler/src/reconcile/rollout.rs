@@ -407,7 +407,7 @@ fn free_parallelism(state: &State, service: &Service, slots: &[Slot], now: Times
             slots::slot_state(state, service, slot, now),
             SlotState::InProgress { .. } | SlotState::Monitored { .. }
         );
-        in_progress && !slot.still_serves()
+        in_progress && !slot.still_serves() && !slot.is_evicted(service)
     };
     let interrupted = slots.iter().filter(is_interrupted).count();
     let parallelism = service.parallelism(slot::active(state, service).len());
@@ -517,7 +517,7 @@ fn advance(
     }
     // Most errors make a container exit soon after it starts, and the old one must still be there
     // then.
-    let may_take_over = order::of_service(service) == UpdateOrder::StopFirst
+    let may_take_over = order == UpdateOrder::StopFirst && order::of_service(service) == order
         || is_proven(draft.state(), service, new, draft.now)
         || !slot.is_serving();
     let has_done_its_work = slots::has_completed(draft.state(), new)
@@ -736,6 +736,7 @@ fn start_slots(
                 proven = [proven, until].into_iter().flatten().min();
             }
             SlotState::Failed(_) => {}
+            SlotState::InProgress { .. } if slot.is_evicted(service) => {}
             SlotState::InProgress { .. } => in_progress += 1,
             SlotState::Monitored { until } => {
                 in_progress += 1;

@@ -11,7 +11,7 @@
 
 use std::fmt;
 
-use super::container::{MountSource, NetworkMode, PublishedPort};
+use super::container::{ContainerSpec, MountSource, NetworkMode, PublishedPort};
 use super::service::{Service, ServiceMode, ServiceSpec, UpdateOrder};
 
 /// A reason to stop first. Its display text completes the sentence "the old container stops first,
@@ -154,11 +154,13 @@ impl ServiceSpec {
     }
 }
 
+/// The limit per node comes last, because it does not apply to a container that changes its node.
 fn shared_resource(spec: &ServiceSpec) -> Option<StopFirstReason> {
-    let container = &spec.container;
-    if spec.placement.max_replicas_per_node > 0 {
-        return Some(StopFirstReason::ReplicasPerNode);
-    }
+    let is_limited = spec.placement.max_replicas_per_node > 0;
+    shared_by(&spec.container).or(is_limited.then_some(StopFirstReason::ReplicasPerNode))
+}
+
+fn shared_by(container: &ContainerSpec) -> Option<StopFirstReason> {
     let writable = container.mounts.iter().filter(|mount| !mount.read_only);
     let mut files = writable.filter_map(|mount| match &mount.source {
         MountSource::Volume { name, .. } => Some(StopFirstReason::Volume(name.clone())),

@@ -8,7 +8,7 @@
 //! Without `update_config`, the new container is always prepared first. Its node knows by then whether it takes over volumes,
 //! and the scheduler whether there is room for both.
 
-use wharfie_model::service::{Service, UpdateOrder};
+use wharfie_model::service::{Service, ServiceSpec, UpdateOrder};
 use wharfie_model::update_order::StopFirstReason;
 
 use super::slots::Slot;
@@ -28,6 +28,7 @@ pub fn of_service(service: &Service) -> UpdateOrder {
 pub(super) fn of_slot(state: &State, service: &Service, slot: &Slot) -> UpdateOrder {
     match reason(state, service, slot) {
         Some(_) => UpdateOrder::StopFirst,
+        None if service.has_automatic_update() && changes_node(slot) => UpdateOrder::StartFirst,
         None => of_service(service),
     }
 }
@@ -35,11 +36,15 @@ pub(super) fn of_slot(state: &State, service: &Service, slot: &Slot) -> UpdateOr
 /// Returns the reason why a slot's old container has to stop first, unless the user chose that
 /// order.
 pub(super) fn reason(state: &State, service: &Service, slot: &Slot) -> Option<StopFirstReason> {
+    let shared = |spec: &ServiceSpec| {
+        (spec.shared_resource())
+            .filter(|it| *it != StopFirstReason::ReplicasPerNode || !changes_node(slot))
+    };
     let reason = service
         .exclusive()
-        .or_else(|| service.spec.shared_resource())
+        .or_else(|| shared(&service.spec))
         // After a failed update, the slot's version is an older one.
-        .or_else(|| service.versions.get(&slot.version)?.shared_resource());
+        .or_else(|| shared(service.versions.get(&slot.version)?));
     if reason.is_some() || !service.has_automatic_update() {
         return reason;
     }
@@ -54,4 +59,12 @@ pub(super) fn reason(state: &State, service: &Service, slot: &Slot) -> Option<St
         return Some(StopFirstReason::AnonymousVolume);
     }
     place::missing_beside(state, &service.spec, new, &slot.old).map(StopFirstReason::NoRoom)
+}
+
+/// Returns whether the slot keeps its version, and moves to another node.
+fn changes_node(slot: &Slot) -> bool {
+    slot.new.as_ref().is_some_and(|new| {
+        new.node.is_some()
+            && (slot.old.iter()).all(|old| old.version == new.version && old.node != new.node)
+    })
 }

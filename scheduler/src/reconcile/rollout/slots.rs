@@ -22,6 +22,7 @@ use wharfie_model::time::Timestamp;
 use super::order;
 use crate::reconcile::disruption::{self, BudgetError};
 use crate::reconcile::gate::{self, Gate, wave};
+use crate::reconcile::place::unschedulable::is_refusal;
 use crate::reconcile::place::{Displaced, IneligibleReason};
 use crate::reconcile::{restart, slot};
 use crate::state::State;
@@ -74,6 +75,17 @@ impl Slot {
         let serves =
             |task: &Arc<Task>| task.desired == DesiredState::Running && slot::is_serving(task);
         self.old.iter().any(serves)
+    }
+
+    /// Returns whether no node runs the slot, and no update is in progress. Nothing suggests that this
+    /// will change, so a drain does not wait for it.
+    pub(super) fn is_evicted(&self, service: &Service) -> bool {
+        let is_refused = |new: &Arc<Task>| {
+            new.status.state == TaskState::Pending && is_refusal(&new.status.reason)
+        };
+        let is_updating =
+            !service.rollout.has_ended() && service.rollout.phase != RolloutPhase::Deploying;
+        !is_updating && self.old.is_empty() && self.new.as_ref().is_some_and(is_refused)
     }
 
     /// Returns the reason why the old container may not stop for its prepared successor.

@@ -124,3 +124,41 @@ fn the_volumes_of_removed_containers_stay_together_and_apart_from_the_other_memb
     assert_eq!(moves[0].volumes, ["shop_data1", "shop_wal1"]);
     assert_eq!((moves.len(), &*moves[0].hostname), (1, "n3"));
 }
+
+#[test]
+fn a_limit_per_node_does_not_interrupt_a_container_that_changes_its_node() {
+    for (settings, fewest) in [
+        ("most 1", 1),
+        ("most 1 named web", 0),
+        ("most 1 writes /run/lock", 0),
+        ("most 1 one-by-one", 0),
+    ] {
+        let mut fleet = Fleet::new("n1\nn2");
+        fleet.up(&format!("web v1 {settings}"));
+        fleet.watch();
+        fleet.drain("n1");
+        fleet.settle();
+        fleet.run(60);
+        assert_eq!(
+            (&*fleet.shown(), fleet.fewest["web"]),
+            ("n1: | n2: web.1", fewest),
+            "{settings}"
+        );
+    }
+}
+
+#[test]
+fn only_max_unavailable_makes_a_drain_wait_for_a_replica_without_a_node() {
+    for (settings, serving) in [("", "3:v1"), ("max-unavailable 1", "2:v1 3:v1")] {
+        let mut fleet = Fleet::new("n1\nn2\nn3");
+        fleet.up(&format!("web v1 x3 most 1 {settings}"));
+        for node in ["n1", "n2"] {
+            fleet.drain(node);
+            fleet.settle();
+            fleet.run(10);
+        }
+        assert_eq!(fleet.serving("web"), serving);
+        let status = status(&fleet, "n2");
+        assert_eq!(status.remaining.len(), status.over_budget.len());
+    }
+}
