@@ -133,3 +133,25 @@ fn maintenance_waits_for_a_member_that_is_away() {
     together.fails_with(1).says("would stop together");
     host.wharfie("-p app down -v").succeeds();
 }
+
+#[test]
+fn concurrent_backups_of_members_take_turns() {
+    let host = Host::new();
+    let hook = "    pre_stop: [{command: sleep 1}]\n    init: true";
+    host.compose("app", &MEMBERS.replace("    init: true", hook), "up -d")
+        .succeeds();
+    std::thread::scope(|scope| {
+        let backups = [1, 2, 3].map(|slot| {
+            let (host, file) = (&host, host.path(&format!("backup{slot}")));
+            scope.spawn(move || {
+                host.wharfie(&format!("volume backup data-{slot} {}", file.display()))
+                    .succeeds()
+            })
+        });
+        while !backups.iter().all(|it| it.is_finished()) {
+            let members = running(&host);
+            assert!(members.len() >= 2, "{members:?}");
+        }
+    });
+    host.wharfie("-p app down -v").succeeds();
+}

@@ -80,8 +80,8 @@ pub(crate) fn exhausted(state: &State, service: &Service) -> Option<BudgetError>
     budget.spend(budget.available.len().min(1)).err()
 }
 
-/// Returns whether these tasks have to wait, and a replica that is starting may soon end the wait.
-pub fn awaits_starting_replica(state: &State, tasks: &[Arc<Task>]) -> bool {
+/// Returns whether these tasks have to wait, and a replica that is starting or being copied may soon end the wait.
+pub fn awaits_returning_replica(state: &State, tasks: &[Arc<Task>]) -> bool {
     let is_starting = |task: &Arc<Task>| {
         let health = task.status.health.as_ref();
         task.desired == DesiredState::Running
@@ -89,8 +89,15 @@ pub fn awaits_starting_replica(state: &State, tasks: &[Arc<Task>]) -> bool {
             && (task.status.state < TaskState::Running
                 || health.is_some_and(|it| it.status == HealthStatus::Starting))
     };
+    let copied = volume_copies::in_progress(state);
+    let returns = |task: &Arc<Task>| {
+        is_starting(task)
+            || copied
+                .iter()
+                .any(|it| volume_copies::mounts(state, task, it))
+    };
     matches!(check(state, tasks), Err(BudgetError::Exhausted { .. }))
-        && (tasks.iter()).any(|task| state.service_tasks(&task.service).any(is_starting))
+        && (tasks.iter()).any(|task| state.service_tasks(&task.service).any(returns))
 }
 
 fn check_without(

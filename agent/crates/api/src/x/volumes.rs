@@ -28,6 +28,7 @@ use http::StatusCode;
 use scheduler::control_plane::{Command, find_node};
 use scheduler::reconcile::{disruption, volume_copies};
 use scheduler::state::State;
+use tokio::sync::{Mutex, MutexGuard};
 use wharfie_api_types::x::host::{ContainerHooks, ReadRequest};
 use wharfie_api_types::x::volume::{AdoptRequest, DiscardRequest};
 use wharfie_archive::pack::ARCHIVE_END;
@@ -129,7 +130,7 @@ pub(super) async fn open(
     root: &str,
     quiescence: Quiescence,
 ) -> Result<Chunks, EngineError> {
-    wait_for_starting_replicas(context, names).await;
+    let turn = take_turn(context, names).await;
     let state = context.state();
     let homes = names.iter().map(|name| home(&state, name));
     let mut homes: BTreeSet<&NodeId> = homes.collect::<Result<_, _>>()?;
@@ -167,6 +168,7 @@ pub(super) async fn open(
         users.check_restartable(&state, first, node)?;
         lease = Some(CopyLease::begin(context, first, others, None).await?);
     }
+    drop(turn);
     // A lease does not stop jobs.
     let state = context.state();
     let pause: BTreeSet<ContainerId> = (paused.iter().chain(&stopped))
@@ -187,14 +189,27 @@ pub(super) async fn open(
 
 /// Lets the replica of the previous backup return before the next one stops. A replica that stays
 /// down does not prevent a backup, which is then needed most.
-async fn wait_for_starting_replicas(context: &Context, volumes: &[String]) {
+///
+/// The caller keeps the turn until its lease shows in the state, where the next backup sees it.
+async fn take_turn(context: &Context, volumes: &[String]) -> Option<MutexGuard<'static, ()>> {
+    static TURN: Mutex<()> = Mutex::const_new(());
+    let users = |state: &State| {
+        Vec::from_iter(
+            volumes
+                .iter()
+                .flat_map(|name| volume_copies::users(state, name)),
+        )
+    };
+    let state = context.state();
+    users(&state)
+        .iter()
+        .find_map(|task| state.service_of(task)?.max_unavailable())?;
+    let turn = TURN.lock().await;
     let may_stop = wait_for_state(context, |state| {
-        let users = volumes
-            .iter()
-            .flat_map(|name| volume_copies::users(state, name));
-        (!disruption::awaits_starting_replica(state, &Vec::from_iter(users))).then_some(())
+        (!disruption::awaits_returning_replica(state, &users(state))).then_some(())
     });
     let _ = tokio::time::timeout(REPLICA_TIMEOUT, may_stop).await;
+    Some(turn)
 }
 
 /// Returns the node that has a volume's data.
