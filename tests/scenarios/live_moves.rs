@@ -169,3 +169,24 @@ fn the_old_node_leaves_the_new_cgroup_of_a_moved_container_alone() {
     host.wharfie("-p app down -v").succeeds();
     fs::remove_dir(&cgroup).unwrap();
 }
+
+#[test]
+fn a_move_fails_if_a_healthy_container_becomes_unhealthy() {
+    let cluster = Cluster::of(1, 1);
+    let host = cluster.host(0);
+    // The file is outside the volume, and so it stays behind.
+    let check = "    healthcheck: {test: 'test -e /ok || ! test -e /data/used', interval: 1s}\n    init: true";
+    host.compose(
+        "app",
+        &FILE.replace("    init: true", check),
+        "up -d --wait",
+    )
+    .succeeds();
+    host.exec("app", "db", "touch /ok /data/used").succeeds();
+    let node = host.wharfie("-p app ps --format {{.Node}}").stdout;
+    let drained = host.wharfie(&format!("node drain --move-volumes {node}"));
+    drained
+        .fails_with(1)
+        .says("container app-db-1 is not healthy");
+    host.wharfie("-p app down -v").succeeds();
+}

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use wharfie_model::data::Data;
+use wharfie_model::dependency::DependencyGraph;
 use wharfie_model::node::Node;
 use wharfie_model::task::{DesiredState, TaskState};
 use wharfie_model::volume::Volume;
@@ -24,7 +25,7 @@ pub struct VolumeMove {
     /// The ID of the destination.
     pub node: String,
     pub hostname: String,
-    /// Whether the move has to wait for the disruption budget. Such moves come last.
+    /// Whether the move has to wait for the disruption budget.
     pub waits: bool,
 }
 
@@ -44,8 +45,31 @@ pub(super) fn plan(state: &State, from: &Node) -> (Vec<VolumeMove>, Vec<String>)
             }
         }
     }
-    moves.sort_by_key(|it| it.waits);
+    moves.sort_by_cached_key(|it| (start_rank(state, &it.volumes), it.waits));
     (moves, immovable)
+}
+
+/// Returns a number that is greater for a dependent's volumes than for its dependency's. A dependent that
+/// moved first would start just when its dependency is away.
+fn start_rank(state: &State, volumes: &[String]) -> Option<usize> {
+    let users = volumes
+        .iter()
+        .flat_map(|name| volume_copies::users(state, name));
+    let ranks = users.filter_map(|task| {
+        let service = state.service_of(&task)?;
+        let edges = (state.stack_services(service.stack.as_ref()?)).map(|it| {
+            (
+                it.spec.name.as_str(),
+                it.spec.depends_on.keys().map(String::as_str),
+            )
+        });
+        Some(
+            DependencyGraph::of_edges(edges)
+                .with_dependencies([service.spec.name.as_str()])
+                .len(),
+        )
+    });
+    ranks.min()
 }
 
 /// Returns whether the data belongs to global services, which have their own on each node.

@@ -40,13 +40,17 @@ impl VolumeMover {
             result => result?,
         }
         running.warn_about_killed(client).await?;
-        if running.warn_about_stopped(client).await? {
-            let volumes = request.volumes.join(", ");
-            let error = CliError::new(format!(
-                "the data of {volumes} has moved, but a container has not started again"
-            ));
-            return Err(error.hint("`wharfie why` shows the cause."));
-        }
-        Ok(true)
+        let failure = match running.wait_for_health(client).await? {
+            Some(name) => format!("container {name} is not healthy"),
+            None if running.warn_about_stopped(client).await? => {
+                "a container has not started again".to_owned()
+            }
+            None => return Ok(true),
+        };
+        let volumes = request.volumes.join(", ");
+        Err(
+            CliError::new(format!("the data of {volumes} has moved, but {failure}"))
+                .hint("`wharfie why` shows the cause."),
+        )
     }
 }

@@ -162,3 +162,17 @@ fn only_max_unavailable_makes_a_drain_wait_for_a_replica_without_a_node() {
         assert_eq!(status.remaining.len(), status.over_budget.len());
     }
 }
+
+#[test]
+fn a_dependency_moves_before_its_dependent() {
+    let file = "app v1 volume a needs proxy:started\nproxy v1 needs db:started\ndb v1 volume b";
+    let mut fleet = Fleet::new("n1\nn2");
+    fleet.drain("n2");
+    fleet.up(file);
+    fleet.node("n2", |node| node.availability = Availability::Active);
+    let order = status(&fleet, "n1")
+        .moves
+        .into_iter()
+        .flat_map(|it| it.volumes);
+    assert_eq!(Vec::from_iter(order), ["shop_b", "shop_a"]);
+}

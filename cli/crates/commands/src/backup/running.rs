@@ -1,6 +1,7 @@
 //! Warns about containers that were stopped to copy their volume, and were killed or have not restarted.
 
 use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 
 use wharfie_api_types::docker::container::{ContainerSummary, Mount};
 use wharfie_api_types::docker::event::EventMessage;
@@ -10,9 +11,17 @@ use wharfie_output as output;
 
 use crate::error::CliError;
 
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The node has already waited for the containers that it has stopped itself.
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+/// The same as the default `start_timeout` of an update.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(600);
+
 /// The containers that were running before a copy.
 pub(crate) struct RunningBefore {
     ids: BTreeSet<String>,
+    /// The subset of `ids` whose health checks were passing.
+    healthy: BTreeSet<String>,
     /// The node's time when they were listed.
     at: String,
 }
@@ -25,11 +34,14 @@ impl RunningBefore {
         let is_copied = |mount: &Mount| {
             names.is_empty() || names.contains(&mount.name) || names.contains(&mount.source)
         };
-        let users = (containers.into_iter()).filter(|container| {
+        let users = containers.iter().filter(|container| {
             container.state != "restarting" && container.mounts.iter().any(is_copied)
         });
         Ok(Self {
-            ids: users.map(|container| container.id).collect(),
+            ids: users.clone().map(|it| it.id.clone()).collect(),
+            healthy: (users.filter(|it| it.status.contains("(healthy)")))
+                .map(|it| it.id.clone())
+                .collect(),
             at: node_time(client).await?,
         })
     }
@@ -58,6 +70,36 @@ impl RunningBefore {
             }
         }
         Ok(())
+    }
+
+    /// Waits until the containers have started, and those that were healthy have a result again.
+    /// Returns the name of one that is now unhealthy, or has crashed in the meantime.
+    pub(crate) async fn wait_for_health(
+        &self,
+        client: &Client,
+    ) -> Result<Option<String>, CliError> {
+        let start = Instant::now();
+        loop {
+            let containers: Vec<ContainerSummary> = client.get("/containers/json?all=1").await?;
+            let mut is_starting = false;
+            for container in containers.iter().filter(|it| self.ids.contains(&it.id)) {
+                let (state, status) = (container.state.as_str(), &container.status);
+                let was_healthy = self.healthy.contains(&container.id);
+                if was_healthy && (state == "restarting" || status.contains("(unhealthy)")) {
+                    return Ok(Some(container.name().to_owned()));
+                }
+                let is_checked =
+                    was_healthy && state == "running" && status.contains("(health: starting)");
+                if is_checked && start.elapsed() > HEALTH_TIMEOUT {
+                    return Ok(Some(container.name().to_owned()));
+                }
+                is_starting |= is_checked || state == "created" && start.elapsed() < START_TIMEOUT;
+            }
+            if !is_starting {
+                return Ok(None);
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
     }
 
     /// Warns about the containers that have since failed or are still waiting to start, and returns
