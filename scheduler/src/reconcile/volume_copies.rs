@@ -236,7 +236,7 @@ pub fn move_obstacle(state: &State, volume: &str, to: &NodeId) -> Option<String>
 }
 
 /// Returns the node for restored data that has no node: the caller's own, unless the volume's
-/// containers cannot run there.
+/// containers cannot run there, or another node has fewer replicas of their services.
 pub fn restore_target(state: &State, volume: &str, own: &NodeId) -> NodeId {
     let users = users(state, volume);
     let suits = |node: &&Arc<Node>| {
@@ -251,8 +251,14 @@ pub fn restore_target(state: &State, volume: &str, own: &NodeId) -> NodeId {
                 && other_data.iter().all(|data| data.nodes.contains(&node.id))
         })
     };
-    let mut nodes = state.nodes.get(own).into_iter().chain(state.nodes.values());
-    nodes.find(suits).map_or(own, |node| &node.id).clone()
+    let is_sibling = |task: &&Arc<Task>| {
+        slot::is_live(task)
+            && (users.iter()).any(|it| it.service == task.service && it.slot != task.slot)
+    };
+    let nodes = state.nodes.get(own).into_iter().chain(state.nodes.values());
+    let best = (nodes.filter(suits))
+        .min_by_key(|node| state.node_tasks(&node.id).filter(is_sibling).count());
+    best.map_or(own, |node| &node.id).clone()
 }
 
 /// Returns a standalone container that would have to move with a volume to this node.

@@ -11,9 +11,9 @@ use wharfie_model::rollout::RolloutPhase;
 use wharfie_model::task::{DesiredState, TaskState};
 
 use super::fleet::{Fate, Fleet};
-use crate::control_plane::command::{Command, CopyStep, Dependents, DeployOptions};
+use crate::control_plane::command::{Command, CopyStep, Dependents, DeployOptions, Force};
 use crate::control_plane::tests::world::{rollback_of, stack};
-use crate::reconcile::slot;
+use crate::reconcile::{slot, volume_copies};
 use crate::state::Change;
 use crate::{plan, status};
 
@@ -132,6 +132,18 @@ fn a_move_and_a_restart_say_what_they_wait_for() {
     fleet.settle();
     assert_eq!(status::of(&fleet.state, "shop").services[0].reason, WAITING);
     fleet.command(begin_move(2, "n3")).unwrap();
+}
+
+#[test]
+fn a_lost_member_is_restored_away_from_the_others() {
+    let mut fleet = Fleet::new("n1\nn2\nn3\nn4");
+    fleet.up(&format!("db v1 {MEMBERS}"));
+    fleet.down("n2");
+    let (node, force) = ("n2".to_owned(), Force::Yes);
+    fleet.command(Command::RemoveNode { node, force }).unwrap();
+    fleet.settle();
+    let target = volume_copies::restore_target(&fleet.state, "shop_data2", &NodeId::new("n1"));
+    assert_eq!(target.as_str(), "n4");
 }
 
 #[test]
