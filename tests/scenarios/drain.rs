@@ -5,7 +5,7 @@ use std::process::Stdio;
 
 use super::data::SLEEP;
 use crate::support::cluster::Cluster;
-use crate::support::{Host, binary};
+use crate::support::{Host, binary, eventually};
 
 const MEMBERS: &str = "\
 services:
@@ -153,5 +153,30 @@ fn concurrent_backups_of_members_take_turns() {
             assert!(members.len() >= 2, "{members:?}");
         }
     });
+    host.wharfie("-p app down -v").succeeds();
+}
+
+#[test]
+fn making_a_node_active_cancels_the_moves_of_its_drain() {
+    let cluster = Cluster::of(1, 2);
+    let host = cluster.host(0);
+    host.compose("app", MEMBERS, "up -d").succeeds();
+    let node = &running(host)[1].1;
+    host.wharfie("container stop app-db-1").succeeds();
+    let availability = || host.wharfie("node ls --format {{.Availability}}").stdout;
+    std::thread::scope(|scope| {
+        let draining = scope.spawn(|| host.wharfie(&format!("node drain --move-volumes {node}")));
+        eventually("the node is paused", || {
+            availability().find("Pause").ok_or_else(String::new)
+        });
+        host.wharfie(&format!("node update --availability active {node}"))
+            .succeeds();
+        draining
+            .join()
+            .unwrap()
+            .fails_with(1)
+            .says("another command has ended the drain");
+    });
+    assert_eq!(availability(), "Active\n".repeat(3));
     host.wharfie("-p app down -v").succeeds();
 }

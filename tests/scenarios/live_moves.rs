@@ -184,6 +184,8 @@ fn a_move_fails_if_a_healthy_container_becomes_unhealthy() {
     .succeeds();
     host.exec("app", "db", "touch /ok /data/used").succeeds();
     let node = host.wharfie("-p app ps --format {{.Node}}").stdout;
+    host.wharfie(&format!("node drain --wait {node}"))
+        .succeeds();
     let drained = host.wharfie(&format!("node drain --move-volumes {node}"));
     drained
         .fails_with(1)

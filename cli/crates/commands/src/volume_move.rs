@@ -26,7 +26,7 @@ impl VolumeMover {
         client: &Client,
         request: &MoveRequest,
     ) -> Result<bool, CliError> {
-        let running = RunningBefore::list(client, &request.volumes).await?;
+        let running = RunningBefore::list_with_waiting(client, &request.volumes).await?;
         match client.send(Method::POST, "/x/volumes/move", request).await {
             Err(error) if error.status() == Some(StatusCode::TOO_MANY_REQUESTS.as_u16()) => {
                 let reason = format!("Volume {}: {error}", request.volumes.join(", "));

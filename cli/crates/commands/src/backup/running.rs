@@ -20,7 +20,7 @@ const HEALTH_TIMEOUT: Duration = Duration::from_secs(600);
 /// The containers that were running before a copy.
 pub(crate) struct RunningBefore {
     ids: BTreeSet<String>,
-    /// The subset of `ids` whose health checks were passing.
+    /// The subset of `ids` that has to pass its health checks afterward.
     healthy: BTreeSet<String>,
     /// The node's time when they were listed.
     at: String,
@@ -30,18 +30,35 @@ impl RunningBefore {
     /// Lists the containers that mount one of these volumes or host paths. If `names` is empty, any
     /// mount matches.
     pub(crate) async fn list(client: &Client, names: &[String]) -> Result<Self, CliError> {
+        Self::matching(client, names, |it| it.state != "restarting").await
+    }
+
+    /// Like [`Self::list`], but includes the containers that wait to run again, as on a drained node.
+    pub(crate) async fn list_with_waiting(
+        client: &Client,
+        names: &[String],
+    ) -> Result<Self, CliError> {
+        Self::matching(client, names, |_| true).await
+    }
+
+    async fn matching(
+        client: &Client,
+        names: &[String],
+        counts: fn(&ContainerSummary) -> bool,
+    ) -> Result<Self, CliError> {
         let containers: Vec<ContainerSummary> = client.get("/containers/json").await?;
         let is_copied = |mount: &Mount| {
             names.is_empty() || names.contains(&mount.name) || names.contains(&mount.source)
         };
-        let users = containers.iter().filter(|container| {
-            container.state != "restarting" && container.mounts.iter().any(is_copied)
-        });
+        let users = containers
+            .iter()
+            .filter(|container| counts(container) && container.mounts.iter().any(is_copied));
         Ok(Self {
             ids: users.clone().map(|it| it.id.clone()).collect(),
-            healthy: (users.filter(|it| it.status.contains("(healthy)")))
-                .map(|it| it.id.clone())
-                .collect(),
+            healthy: (users
+                .filter(|it| it.status.contains("(healthy)") || it.state == "restarting"))
+            .map(|it| it.id.clone())
+            .collect(),
             at: node_time(client).await?,
         })
     }

@@ -77,22 +77,26 @@ impl Args {
         if status.availability == Availability::Active {
             self.set_availability(client, Availability::Pause).await?;
         }
-        let moving = async {
-            let (mut mover, mut announced) = (VolumeMover::default(), BTreeSet::new());
-            while let Some(next) = self.movable_status(client).await?.moves.into_iter().next() {
-                if announced.insert(describe(&next)) {
-                    output::note(format!("Moving {}", describe(&next)));
-                }
-                let request = MoveRequest {
-                    volumes: next.volumes,
-                    node: next.node,
-                    overwrite: false,
-                };
-                mover.attempt(client, &request).await?;
+        let (mut mover, mut announced) = (VolumeMover::default(), BTreeSet::new());
+        loop {
+            let status = self.movable_status(client).await?;
+            if status.availability == Availability::Active {
+                return Err(self.canceled());
             }
-            Ok(())
-        };
-        (moving.await).inspect_err(|_| output::note(self.retry_hint()))
+            let Some(next) = status.moves.into_iter().next() else {
+                return Ok(());
+            };
+            if announced.insert(describe(&next)) {
+                output::note(format!("Moving {}", describe(&next)));
+            }
+            let request = MoveRequest {
+                volumes: next.volumes,
+                node: next.node,
+                overwrite: false,
+            };
+            let attempt = mover.attempt(client, &request).await;
+            attempt.map_err(|error| error.hint(self.retry_hint()))?;
+        }
     }
 
     /// Returns the node's status, and fails if some of its data cannot move.
@@ -112,9 +116,7 @@ impl Args {
         let status = loop {
             let status = self.responsive_status(client).await?;
             if status.availability != Availability::Drain {
-                return Err(CliError::new(format!(
-                    "another command has ended the drain of node {node}"
-                )));
+                return Err(self.canceled());
             }
             if status.remaining.is_empty() {
                 break status;
@@ -166,10 +168,17 @@ impl Args {
         update_node(client, &self.node, &update).await.map(drop)
     }
 
-    fn retry_hint(&self) -> String {
-        format!(
-            "The node gets no new containers. Repeat the command to continue, or cancel with `wharfie node update --availability active {}`.",
+    fn canceled(&self) -> CliError {
+        CliError::new(format!(
+            "another command has ended the drain of node {}",
             self.node
+        ))
+    }
+
+    fn retry_hint(&self) -> String {
+        let node = &self.node;
+        format!(
+            "Node {node} gets no new containers. Check `wharfie why` and repeat the command, or cancel with `wharfie node update --availability active {node}`."
         )
     }
 }
