@@ -166,13 +166,24 @@ impl Trial<'_> {
     fn drain(&mut self, host: usize, promise: Requests) -> Result<(), String> {
         if matches!(promise, Requests::Suspended(_)) {
             let on_host = self.servers()?.iter().filter(|it| it.host == host).count();
-            // The default `max_unavailable` of three replicas with `{{.Task.Slot}}` in their mounts.
-            let has_budget =
-                self.stack.shards() == 3 && self.plan.storage != Some(Storage::AnonymousVolume);
-            self.replicas -= if has_budget { on_host.min(1) } else { on_host };
+            self.replicas -= if self.keeps_quorum() {
+                on_host.min(1)
+            } else {
+                on_host
+            };
         }
         self.drained = Some(host);
         self.wharfie(&format!("node update --availability drain node{host}"))
+    }
+
+    /// Returns whether a drain stops only one replica, and leaves the others on their node. That is the
+    /// default for three replicas with `{{.Task.Slot}}` in their mounts.
+    fn keeps_quorum(&self) -> bool {
+        self.stack.shards() == 3
+            && matches!(
+                self.plan.storage,
+                Some(Storage::NamedVolume | Storage::BindMount)
+            )
     }
 
     /// Moves a replica's volume to the other worker.
@@ -286,7 +297,9 @@ impl Trial<'_> {
         wait(&format!("{} replicas are ready", self.replicas), || {
             let servers = self.servers()?;
             let is_right = |it: &Container| {
-                it.is_ready && it.version == Some(self.version) && Some(it.host) != self.drained
+                it.is_ready
+                    && it.version == Some(self.version)
+                    && (Some(it.host) != self.drained || self.keeps_quorum())
             };
             let are_right = servers.len() == self.replicas && servers.iter().all(is_right);
             require(are_right, || format!("{servers:?}"))
