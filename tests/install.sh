@@ -12,7 +12,7 @@ cd "$(dirname "$0")/.."
 [ "$(id -u)" = 0 ] || { echo "tests/install.sh: installing packages needs root" >&2; exit 1; }
 
 install_packages() {
-    wanted="gcc libc6-dev nftables iptables iproute2 e2fsprogs procps curl git util-linux busybox-static runc docker-registry openssl pebble nghttp2-client nghttp2-server socat acl attr libcap2-bin tcpdump zstd slirp4netns uidmap python3-pip libdevmapper1.02.1"
+    wanted="gcc libc6-dev nftables iptables iproute2 e2fsprogs procps curl git util-linux busybox-static runc docker-registry openssl pebble nghttp2-client nghttp2-server socat acl attr libcap2-bin tcpdump zstd slirp4netns uidmap python3-pip libdevmapper1.02.1 restic rclone bindfs fuse3"
     # libFuzzer is written in C++.
     [ "${1:-}" != soak ] || wanted="$wanted g++"
     missing=

@@ -17,6 +17,8 @@ pub(crate) mod machine;
 pub(crate) mod random;
 #[path = "support/soak.rs"]
 pub(crate) mod soak;
+#[path = "support/storage.rs"]
+pub(crate) mod storage;
 
 use std::fmt::Write as _;
 use std::fs;

@@ -264,6 +264,7 @@ async fn serve(
         host_shutdown: Default::default(),
         execs: Default::default(),
         buildkit,
+        mirrors: Default::default(),
         quorum_backoff: Default::default(),
     });
     api_proxy.open(&context);
@@ -302,6 +303,7 @@ async fn serve(
             exit_event_rx,
             store,
             last_known,
+            last_known_rx: assignments.last_known_rx,
             assignment_rx: assignments.from_manager_rx,
             context,
             monitoring,

@@ -76,7 +76,7 @@ Priority: optional
 Installed-Size: $(du -sk --exclude=DEBIAN "$root" | cut -f 1)
 Depends: libc6 (>= $libc), libgcc-s1, nftables, passwd
 Recommends: apparmor, ca-certificates
-Suggests: git
+Suggests: git, restic
 Description: runs compose.yaml stacks on one host or on many
  wharfie takes a compose.yaml and runs it on one Linux host or on a cluster,
  with its own container engine. Commands, options and exit codes are the same as

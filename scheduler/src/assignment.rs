@@ -227,6 +227,7 @@ fn assigned(state: &State, service: &Service, spec: &ServiceSpec, task: &Task) -
         adopts_volumes: abandoned::is_adopting(state, task),
         had_anonymous_volumes: awaited::had_anonymous_volumes(state, task),
         is_held: awaited::is_held(state, task),
+        autonomy: task.autonomy,
         depends_on: dependency::stopped_after(spec)
             .into_iter()
             .map(str::to_owned)

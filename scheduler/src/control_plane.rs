@@ -28,12 +28,14 @@ pub mod quorum;
 pub mod replacement;
 pub mod restore;
 
+mod backups;
 mod balancers;
 mod clock;
 mod cluster;
 mod container;
 mod data;
 mod deploy;
+mod fencing;
 mod former_content;
 mod liveness;
 mod resource;
@@ -47,6 +49,7 @@ use std::sync::Arc;
 
 use self::balancers::Balancers;
 use self::clock::Clock;
+use self::fencing::LeaseTimers;
 use self::liveness::{Liveness, NodeStatusChange};
 use self::quorum::{COMMAND_TIMEOUT_TICKS, GroupState};
 use self::resource::ContentKind;
@@ -202,6 +205,7 @@ pub struct ControlPlane {
     dirty: DirtyNodes,
     group_state: GroupState,
     liveness: Liveness,
+    lease_timers: LeaseTimers,
     /// Nodes whose status in the state is out of date.
     status_changes: Vec<NodeStatusChange>,
     snapshot_interval: u64,
@@ -287,6 +291,7 @@ impl ControlPlane {
             dirty: DirtyNodes::default(),
             group_state: GroupState::default(),
             liveness: Liveness::default(),
+            lease_timers: LeaseTimers::default(),
             status_changes: Vec::new(),
             snapshot_interval: SNAPSHOT_INTERVAL_ENTRIES,
         })
@@ -486,6 +491,8 @@ impl ControlPlane {
         for change in self.status_changes.drain(..) {
             apply_status_change(&mut draft, change);
         }
+        self.lease_timers
+            .record_expired(&mut draft, self.liveness.ticks());
         for (node, is_stalled) in stall_changes {
             set_stalled(&mut draft, &node, is_stalled);
         }
@@ -757,6 +764,7 @@ fn apply_status_change(draft: &mut Draft<'_>, change: NodeStatusChange) {
     };
     node.health.is_unresponsive = change.status == NodeState::Unknown;
     node.status_reason = change.reason;
+    node.health.fence = None;
     node.status_since = draft.now;
     draft.push(Change::SetNode(Arc::new(node)));
 }
@@ -874,6 +882,21 @@ pub(crate) fn execute(draft: &mut Draft<'_>, command: Command) -> Result<Reply, 
         }
         Command::DiscardData { name, survey } => data::discard(draft, &name, survey.as_ref()),
         Command::AdoptData { name, node } => data::adopt(draft, &name, &node),
+        Command::SetVolumesAside { volumes } => backups::set_aside(draft, &volumes),
+        Command::SetRepository { repository } => {
+            backups::set_repository(draft, repository.map(|it| *it))
+        }
+        Command::RecordBackup {
+            repository,
+            contents,
+            event,
+        } => Ok(backups::record(draft, &repository, &contents, &event)),
+        Command::FenceNode { node } => fencing::confirm(draft, &node),
+        Command::RecordFenceCommand {
+            node,
+            down_since,
+            error,
+        } => Ok(fencing::record_command(draft, &node, down_since, error)),
         Command::CreateSecret { spec } => {
             resource::create_content(draft, ContentKind::Secret, spec)
         }

@@ -38,6 +38,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod assignment;
+pub mod backups;
 pub mod control_plane;
 pub mod drain;
 pub mod plan;

@@ -22,6 +22,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use wharfie_model::container::NetworkMode;
 use wharfie_model::content::FORMER_MARK;
+use wharfie_model::fencing::Fence;
 use wharfie_model::id::{ContainerId, NodeId};
 use wharfie_model::node::{Node, NodeDescription, NodeStatus, Role};
 use wharfie_model::quantity::plural;
@@ -34,8 +35,10 @@ use wharfie_model::time::Timestamp;
 use self::data_warnings::Direction;
 use self::difference::{Difference, differences};
 use crate::assignment::spec_of;
+use crate::backups::{self, failover};
 use crate::control_plane::command::{Command, DeployOptions, Orphans, Reply};
 use crate::control_plane::{CommandError, execute, find_node, stop_first};
+use crate::reconcile::fencing;
 use crate::reconcile::place::unschedulable::is_refusal;
 use crate::reconcile::{data, disruption, rollout, slot};
 use crate::state::draft::{Draft, IdGenerator};
@@ -556,15 +559,24 @@ pub fn without_node(
     let mut draft = Draft::new(state, &mut ids, now);
     let mut row = (**lost).clone();
     row.status = NodeStatus::Down;
+    row.health
+        .fence
+        .get_or_insert(match fencing::command(state) {
+            Some(_) => Fence::CommandSucceeded,
+            None => Fence::LeasesExpired,
+        });
     draft.push(Change::SetNode(Arc::new(row)));
     let quorum_loss = quorum_loss(draft.state(), lost);
+    let mut restores = Vec::new();
     if quorum_loss.is_none() {
+        restores = failover::preview(&mut draft, stack);
         outlook::settle(&mut draft);
     }
     let mut plan = compare(state, draft.state(), stack);
     plan.warnings.extend(quorum_loss);
+    plan.warnings.extend(restores);
     for service in &mut plan.services {
-        subtract_stranded(draft.state(), stack, lost, service);
+        subtract_stranded(draft.state(), stack, lost, now, service);
     }
     Ok(plan)
 }
@@ -587,7 +599,13 @@ fn quorum_loss(after: &State, lost: &Node) -> Option<String> {
 
 /// Subtracts the containers that no other node takes over. The state keeps them in case their node
 /// returns.
-fn subtract_stranded(after: &State, stack: &str, lost: &Node, plan: &mut ServicePlan) {
+fn subtract_stranded(
+    after: &State,
+    stack: &str,
+    lost: &Node,
+    now: Timestamp,
+    plan: &mut ServicePlan,
+) {
     let Some(service) = after.service_named(stack, &plan.name) else {
         return;
     };
@@ -595,10 +613,22 @@ fn subtract_stranded(after: &State, stack: &str, lost: &Node, plan: &mut Service
     let is_stranded = |task: &Task| task.node.as_ref() == Some(&lost.id);
     for task in containers.values().filter(|task| is_stranded(task)) {
         let (container, node) = (&task.name, lost.name());
-        let held = data::held_by(after, task).into_iter();
-        plan.warnings.extend(
-            held.map(|data| format!("the data of {container} in {data} is only on {node}")),
-        );
+        let held = data::held_by(after, task);
+        if held.is_empty() && fencing::awaits_fence(after, task) {
+            plan.warnings.push(format!("{container} must not run twice, so it is not replaced before `wharfie node fence {node}`"));
+        }
+        for data in held {
+            let backup = after
+                .volumes
+                .get(data.name())
+                .and_then(|it| backups::age(it, now));
+            let backup = backup.map_or_else(String::new, |age| {
+                format!(", apart from a snapshot that is {age} old")
+            });
+            plan.warnings.push(format!(
+                "the data of {container} in {data} is only on {node}{backup}"
+            ));
+        }
         if plan.action == Action::Keep {
             plan.action = Action::Update;
         }

@@ -14,6 +14,7 @@ pub mod allocate;
 pub mod cache;
 pub mod data;
 pub mod disruption;
+pub mod fencing;
 pub mod gate;
 pub mod network_users;
 pub mod node_conditions;
@@ -28,7 +29,7 @@ pub mod slot;
 pub mod ca_rotation;
 mod colocation;
 mod handover;
-mod nodes;
+pub(crate) mod nodes;
 pub(crate) mod reap;
 mod reschedule;
 mod schedule;
@@ -229,7 +230,10 @@ fn forget_volume(draft: &mut Draft<'_>, node: &NodeId, name: &str) {
     let Some(volume) = state.volumes.get(name) else {
         return;
     };
-    let is_used = volume.nodes().any(|id| id == node);
+    let is_used = volume
+        .nodes()
+        .chain(&volume.mounted_on)
+        .any(|id| id == node);
     let is_unwanted = volume.obsolete_on.contains(node) || volume.removing && is_used;
     if !is_unwanted {
         return;

@@ -24,6 +24,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
+use wharfie_model::backup::Repository;
 use wharfie_model::cluster::Cluster;
 use wharfie_model::content::StoredContent;
 use wharfie_model::data::DataRecord;
@@ -102,6 +103,8 @@ pub struct State {
     /// By URL of the authority's directory.
     pub acme_accounts: Table<String, AcmeAccount>,
     pub ui_access: Arc<UiAccess>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub repository: Option<Arc<Repository>>,
     answers: Arc<VecDeque<(RequestId, Reply)>>,
     #[serde(skip)]
     index: Index,
@@ -388,6 +391,7 @@ impl State {
                 set(&mut self.acme_accounts, row.directory.clone(), row);
             }
             Change::SetUiAccess(row) => self.ui_access = row.clone(),
+            Change::SetRepository(row) => self.repository.clone_from(row),
             Change::SetTask(row) => self.set_task(row),
             Change::RemoveTask(id) => self.remove_task(id),
             Change::Observe(id, status) => {

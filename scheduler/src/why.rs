@@ -29,6 +29,7 @@ use wharfie_model::task::{Task, TaskState};
 use wharfie_model::time::Timestamp;
 
 pub use self::details::ServiceDetails;
+use crate::backups::failover;
 use crate::reconcile::gate::{Gate, gate_of_task};
 use crate::reconcile::place::{self, Avoidance, AvoidedNodes};
 use crate::reconcile::restart;
@@ -177,7 +178,7 @@ pub fn of(state: &State, stack: &str, name: &str) -> Option<Why> {
         warnings: warnings(state, service),
         data: data_locations(state, service),
         job: summary.job,
-        details: ServiceDetails::of(&service.spec),
+        details: ServiceDetails::of(state, service),
     })
 }
 
@@ -317,6 +318,11 @@ fn waiting_container(state: &State, task: &Task) -> Waiting {
             let reason = format!("node {} is not responding", node.name());
             (TaskState::Orphaned, node.status_since, reason)
         }
+        Some(node) if let Some(reason) = failover::awaited(state, task) => (
+            TaskState::Orphaned,
+            node.status_since,
+            format!("waiting {reason}"),
+        ),
         Some(node) if status.state == TaskState::Running => {
             // Only this node can run it: it has the data, or the task belongs to it.
             let reason = format!(

@@ -33,6 +33,7 @@ mod observe;
 mod run;
 mod schedule;
 mod stack;
+mod storage;
 #[path = "../support.rs"]
 mod support;
 mod testbed;

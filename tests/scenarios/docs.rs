@@ -19,7 +19,8 @@ use crate::support::{Host, Ran, binary, eventually, root};
 const BY_HAND: &str = "by hand, before a release";
 
 /// Commands that change the whole machine, or take long, and what runs them.
-const RUN_ELSEWHERE: [(&str, &str); 43] = [
+const RUN_ELSEWHERE: [(&str, &str); 44] = [
+    ("examples/failover/run.sh", "tests/scenarios/examples.rs"),
     ("wharfie container run -it", "tests/scenarios/container.rs"),
     ("wharfie image build -t app:1 .", "tests/scenarios/build.rs"),
     (
@@ -208,6 +209,11 @@ fn the_commands_about_networking_work() {
 #[test]
 fn the_commands_about_operating_work() {
     check_page("docs/how-to/operating.md");
+}
+
+#[test]
+fn the_commands_about_data_work() {
+    check_page("docs/how-to/data.md");
 }
 
 #[test]

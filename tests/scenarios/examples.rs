@@ -181,6 +181,17 @@ fn the_cluster_responds_on_each_of_its_hosts_and_leaves_nothing() {
     host.leaves_nothing();
 }
 
+#[test]
+fn the_database_returns_on_another_host() {
+    let host = Host::bare();
+    let script = root().join("examples/failover/run.sh");
+    let line = format!("WHARFIE={} {}", binary(), script.display());
+    host.shell(&line)
+        .succeeds()
+        .says("The database answers: before the snapshot\n");
+    host.leaves_nothing();
+}
+
 const SHOP_IMAGES: [(&str, &str, &[&str]); 4] = [
     (
         "nginx",

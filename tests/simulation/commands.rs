@@ -106,6 +106,8 @@ fn deploy_options(choices: &mut Choices) -> DeployOptions {
     let mut options = DeployOptions::default();
     #[rustfmt::skip]
     let DeployOptions {
+            // The API takes them.
+            snapshots: _,
         services, dependencies, recreate, orphans, start, anonymous_volumes, grace_seconds,
         // The manager that receives the command adds the survey.
         host_paths: _,

@@ -111,6 +111,7 @@ impl NodeRole {
             manager.clone(),
         ));
         let router = wharfie_cluster::join_routes(router, &manager);
+        let router = wharfie_cluster::run_lease::routes(router, &manager);
         let router = config.peer_images.manager_routes(router, manager.states());
         let router =
             wharfie_cluster::raft_routes(router, node, &manager, membership.address_book())

@@ -25,7 +25,7 @@ use wharfie_cluster::manager::worker::Statuses;
 use wharfie_cluster::peer::Identities;
 use wharfie_cluster::session::{self, SessionConfig};
 use wharfie_cluster::wireguard_keys::WireGuardKeyStore;
-use wharfie_cluster::{Membership, autolock};
+use wharfie_cluster::{Membership, autolock, fence_command};
 use wharfie_compose::settings::{BackupSettings, MetricsSettings};
 use wharfie_distribution::follow;
 use wharfie_distribution::registry::HostedRegistry;
@@ -122,6 +122,8 @@ pub(super) struct TaskConfig {
     pub(super) exit_event_rx: mpsc::Receiver<ExitEvent>,
     pub(super) store: AssignmentStore,
     pub(super) last_known: LastKnown,
+    /// The last known assignment, and all later ones.
+    pub(super) last_known_rx: watch::Receiver<Arc<Assignment>>,
     /// Assignments from managers that have been persisted.
     pub(super) assignment_rx: watch::Receiver<Arc<Assignment>>,
     pub(super) context: Arc<wharfie_api::Context>,
@@ -198,19 +200,34 @@ impl Tasks {
             manager_link_rx: channels.manager_link_rx.clone(),
             report_tx: channels.report_tx.clone(),
         };
+        let leases = (config.drivers.leases.clone()).keep(
+            config.membership.clone(),
+            manager.clone(),
+            config.last_known_rx,
+        );
         let (host, host_event_rx) = LinuxHost::new(config.drivers, config.exit_event_rx);
         let last_assignment = config.last_known.assignment.as_ref();
 
         let mut background = JoinSet::new();
         background.spawn(allocator::trim_when_idle(manager.states()).boxed());
         background.spawn(expire_logs(containers.former_logs()).boxed());
-        background.spawn(follow::run(manager.clone(), puller).boxed());
+        background.spawn(
+            follow::run(
+                manager.clone(),
+                puller,
+                wharfie_api::deployer(config.context.clone()),
+            )
+            .boxed(),
+        );
         if let Some((registry, listener)) = config.registry {
             background.spawn(registry.serve(listener, config.shutdown.clone()).boxed());
         }
         let certificates = acme::run(manager.clone(), config.acme);
         background.spawn(host_network::run(certificates));
         background.spawn(wireguard_keys.boxed());
+        background.spawn(leases.boxed());
+        background.spawn(fence_command::run(manager.clone()).boxed());
+        background.spawn(wharfie_api::run_snapshots(config.context.clone()).boxed());
         background
             .spawn(autolock::follow(config.context.key_file.clone(), manager.states()).boxed());
         if let Some(settings) = config.backup {

@@ -263,6 +263,7 @@ fn nodes_of<'a>(
 fn is_same(old: &Task, new: &Task) -> bool {
     old.desired == new.desired
         && old.stop == new.stop
+        && old.autonomy == new.autonomy
         && old.name == new.name
         && old.slot == new.slot
         && old.version == new.version

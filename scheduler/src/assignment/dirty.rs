@@ -121,6 +121,7 @@ impl DirtyNodes {
             | Change::SetDeployment(_)
             | Change::RemoveDeployment(_)
             | Change::SetAcmeAccount(_)
+            | Change::SetRepository(_)
             | Change::SetUiAccess(_) => {}
         }
     }

@@ -279,7 +279,10 @@ fn managers(state: &State) -> Vec<(NodeId, SocketAddr)> {
 pub(super) fn volumes(state: &State) -> BTreeMap<NodeId, Vec<AssignedVolume>> {
     let mut volumes: BTreeMap<NodeId, Vec<AssignedVolume>> = BTreeMap::new();
     for volume in state.volumes.values() {
-        let used = volume.nodes().map(|node| (node, volume.removing));
+        let used = volume
+            .nodes()
+            .chain(&volume.mounted_on)
+            .map(|node| (node, volume.removing));
         let obsolete = volume.obsolete_on.iter().map(|node| (node, true));
         for (node, remove) in used.chain(obsolete) {
             let of_node = volumes.entry(node.clone()).or_default();

@@ -20,6 +20,7 @@ use wharfie_model::node::{
 };
 
 use super::command::{ClusterUpdate, Force, IngressNodes, NodeUpdate, Reply};
+use super::fencing;
 use super::node_claims::{address_holder, key_holder};
 use super::resource;
 use crate::control_plane::error::{CommandError, NodeBusyReason};
@@ -235,6 +236,7 @@ pub(super) fn leave(
         });
     }
     if has_others {
+        fencing::check_removal(draft.state(), &node)?;
         check_quorum_without(draft, &node)?;
         set(
             draft,
@@ -357,6 +359,9 @@ pub(super) fn update_settings(
     }
     if let Some(encrypts) = update.encrypts_networks {
         settings.encrypts_networks = encrypts;
+    }
+    if let Some(command) = &update.fence_command {
+        settings.fence_command = Some(command.clone()).filter(|it| !it.reveal().trim().is_empty());
     }
     match &update.ingress_nodes {
         None => {}
@@ -548,6 +553,7 @@ fn needs_force(state: &State, node: &Node, reason: NodeBusyReason) -> CommandErr
 
 /// Refuses to lose a node's data without `--force`.
 fn check_data(state: &State, node: &Node, force: Force) -> Result<(), CommandError> {
+    fencing::check_removal(state, node)?;
     let data = loss::on_node(state, &node.id);
     if force == Force::Yes || data.is_empty() {
         return Ok(());

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
+use wharfie_model::backup::{BackupStep, LocalSnapshot, Repository, SnapshotMark};
 use wharfie_model::cluster::{CertificateAuthority, Cluster, Secret};
 use wharfie_model::content::ContentSpec;
 use wharfie_model::data::Data;
@@ -195,6 +196,22 @@ pub enum Command {
         name: String,
         node: NodeId,
     },
+    /// Gives the data on a fenced node new names, so that the volumes can be restored elsewhere.
+    SetVolumesAside {
+        volumes: Vec<String>,
+    },
+    /// `repository set` and `repository unset`.
+    SetRepository {
+        repository: Option<Box<Repository>>,
+    },
+    /// Records the result of a backup step, unless the repository or a series has changed meanwhile.
+    RecordBackup {
+        /// The repository's ID.
+        repository: String,
+        /// As in [`Snapshot::contents`](wharfie_model::backup::Snapshot::contents).
+        contents: BTreeMap<String, Timestamp>,
+        event: BackupEvent,
+    },
     CreateSecret {
         spec: ContentSpec,
     },
@@ -248,6 +265,17 @@ pub enum Command {
         /// Node id, id prefix, or hostname.
         node: String,
         update: NodeUpdate,
+    },
+    /// `node fence`: an operator confirms that a host is off.
+    FenceNode {
+        /// Node id, id prefix, or hostname.
+        node: String,
+    },
+    /// Records the result of the fence command, unless the node has been back since `down_since`.
+    RecordFenceCommand {
+        node: NodeId,
+        down_since: Timestamp,
+        error: Option<String>,
     },
     /// `node rm`.
     RemoveNode {
@@ -333,6 +361,19 @@ pub enum Command {
     },
 }
 
+/// The result of a backup step.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum BackupEvent {
+    Taken(SnapshotMark),
+    /// The snapshot with this ID has passed a trial restore.
+    Verified(String),
+    Pruned,
+    /// Holds a sentence for the stack's history.
+    Restored(String),
+    Failed(BackupStep, String),
+}
+
 /// A step in copying a volume's data. Several volumes may begin with the same copy ID: the other steps
 /// and an expiry then apply to all of them at once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -383,6 +424,8 @@ pub struct ClusterUpdate {
     pub ca_force_rotate: Option<u64>,
     pub encrypts_networks: Option<bool>,
     pub ingress_nodes: Option<IngressNodes>,
+    /// A shell command that fences a node; an empty string removes it.
+    pub fence_command: Option<Secret>,
 }
 
 /// The nodes that serve published ports and domains.
@@ -443,6 +486,9 @@ pub struct DeployOptions {
     pub planned_base: Option<String>,
     /// The services as the client last saw them. If any has changed since, nothing is deployed.
     pub expected: BTreeMap<String, ExpectedService>,
+    /// The snapshots that the manager has just taken, by volume.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub snapshots: BTreeMap<String, LocalSnapshot>,
 }
 
 /// A service as a client last saw it.

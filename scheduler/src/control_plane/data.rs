@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use std::path::Path;
 use std::sync::Arc;
 
+use wharfie_model::backup::BackupStatus;
 use wharfie_model::data::{Data, Location};
 use wharfie_model::id::NodeId;
 use wharfie_model::node::NodeStatus;
@@ -49,6 +50,10 @@ pub(super) fn discard(
             Some(volume) if matches!(data, Data::Volume { .. }) => {
                 let mut volume = Volume::clone(volume);
                 volume.lost_on = None;
+                // Snapshots of the empty volume must not displace those of the lost data.
+                if volume.backups.is_some() || volume.spec.backup.is_some() {
+                    volume.backups = Some(BackupStatus::new(draft.now));
+                }
                 if let Some(survey) = survey {
                     let state = draft.state();
                     let services = state.services.values().map(|service| &*service.spec);
@@ -105,6 +110,9 @@ fn adopt_volume(draft: &mut Draft<'_>, name: &str, node: &NodeId) -> Result<(), 
         let volume = name.to_owned();
         return Err(CommandError::UnknownVolume { volume });
     };
+    if volume.spec.is_shared() {
+        return Err(not_adopted(name, "it is shared, so it is on no node"));
+    }
     let has_leftovers = !volume.also_on.is_empty() && !loss::is_per_node(state, name);
     if volume.node.as_ref() == Some(node) && !has_leftovers {
         return Ok(());

@@ -8,6 +8,7 @@ pub(super) mod migrations;
 pub(super) mod mode;
 pub(super) mod rollback;
 pub(crate) mod steps;
+pub(super) mod storage;
 mod takeover;
 
 pub(super) use check::{Used, ports_are_free, rollback_is_possible};
@@ -207,6 +208,7 @@ pub(super) fn deploy_because(
         cause,
         selected: selected.iter().cloned().collect(),
         changed: changed.clone(),
+        snapshots: options.snapshots.clone(),
     };
     history::record(draft, &before, &stack.name, Some(&stack), entry);
     Ok(Reply::Deployed {
@@ -512,6 +514,7 @@ fn ensure_resources(
             resource::ensure_volume(draft, &stack.name, spec)?;
         }
     }
+    storage::apply_settings(draft, stack, &used.volumes)?;
     for (kind, specs) in [
         (ContentKind::Secret, &stack.secrets),
         (ContentKind::Config, &stack.configs),

@@ -307,6 +307,9 @@ pub enum CommandError {
     ReplicaNotAdded { service: String },
     #[error("cannot adopt `{name}`: {reason}")]
     DataNotAdopted { name: String, reason: StaticText },
+    /// A command would endanger data, or cannot give it the protection that it asks for.
+    #[error("{problem}")]
+    DataProtection { problem: String, remedy: String },
     #[error(
         "the copy of volume `{volume}` expired, because it was not renewed in time or the leader's clock has jumped"
     )]
@@ -378,6 +381,7 @@ impl CommandError {
     /// Returns advice for the user, as a sentence.
     pub fn hint(&self) -> Option<String> {
         match self {
+            Self::DataProtection { remedy, .. } => Some(remedy.clone()),
             Self::UnknownService {
                 similar: Some(name),
                 ..

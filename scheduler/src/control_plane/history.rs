@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use wharfie_model::backup::LocalSnapshot;
 use wharfie_model::deployment::{Deployment, DeploymentCause, DeploymentOutcome};
 use wharfie_model::image::ImagePin;
 use wharfie_model::rollout::RolloutPhase;
@@ -18,6 +19,7 @@ use wharfie_model::task::{Task, TaskState};
 use super::command::{Dependencies, DeployOptions, Orphans, Reply};
 use super::error::CommandError;
 use super::{deploy, former_content, services};
+use crate::backups::before_update;
 use crate::reconcile::gate::{self, Gate, wave};
 use crate::reconcile::rollout::exited;
 use crate::reconcile::slot;
@@ -180,6 +182,7 @@ pub(super) fn record(
             ..(**last).clone()
         })));
     }
+    before_update::forget_displaced(draft, before, name, &entry.snapshots);
     let adjusted = (before.stack_services(name))
         .filter(|old| old.removal.is_none() && !entry.changed.contains(&old.spec.name))
         .filter(|old| {
@@ -204,6 +207,8 @@ pub(super) fn record(
         adjusted,
         removed_running,
         found_running: deploy::rollback::running_services(before, name),
+        restores: Vec::new(),
+        snapshots: entry.snapshots,
         found_finished: deploy::rollback::finished_services(before, name),
         definition,
         outcome: None,
@@ -312,6 +317,7 @@ pub(super) struct HistoryEntry {
     /// The services that the command applies to. Its outcome does not depend on other services.
     pub(super) selected: Vec<String>,
     pub(super) changed: Vec<String>,
+    pub(super) snapshots: BTreeMap<String, LocalSnapshot>,
 }
 
 /// Deploys a stack, or some of its services, as it was after an earlier deployment. Without `to`,
@@ -394,7 +400,9 @@ pub(super) fn roll_back(
     };
     let cause = DeploymentCause::RollBack(Some(target.number));
     let before = draft.state().clone();
-    let reply = deploy::deploy_because(draft, target.definition.clone(), &options, cause)?;
+    let definition =
+        deploy::storage::with_current_settings(draft.state(), target.definition.clone());
+    let reply = deploy::deploy_because(draft, definition, &options, cause)?;
     let replaces_network = matches!(
         reply,
         Reply::Deployed { replaced_networks, .. } if !replaced_networks.is_empty()

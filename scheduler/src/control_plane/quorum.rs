@@ -216,6 +216,7 @@ impl ControlPlane {
         if self.is_leader() && tick.is_multiple_of(CHECK_INTERVAL_TICKS) {
             self.status_changes = self.liveness.status_changes(&self.state, &self.node);
             self.check_returned_nodes();
+            self.needs_reconcile |= self.lease_timers.check(&self.state, tick);
             self.needs_reconcile |= !self.stall_changes().is_empty();
             self.change_members(tick);
             self.transfer_if_shutting_down(tick);

@@ -383,7 +383,7 @@ fn add_volume(
     spec: &VolumeSpec,
 ) -> Result<(), CommandError> {
     if let Some(known) = draft.state().volumes.get(&spec.name) {
-        if known.spec.driver_opts != spec.driver_opts {
+        if !known.spec.has_same_storage(spec) {
             let volume = spec.name.clone();
             return Err(CommandError::VolumeChanged { volume });
         }
@@ -406,6 +406,12 @@ pub(super) fn remove_volume(draft: &mut Draft<'_>, name: &str) -> Result<Reply, 
     });
     if !users.is_empty() {
         return Err(CommandError::VolumeInUse { volume, users });
+    }
+    if known.spec.set_aside_from.is_some() {
+        return Err(CommandError::DataProtection {
+            problem: format!("volume {name} is on a node that has not returned"),
+            remedy: "Wait for the node, or remove it with `wharfie node rm --force`.".into(),
+        });
     }
     if !known.removing {
         let mut known = (*known).clone();

@@ -103,6 +103,9 @@ pub fn restore(
     let others = state.nodes.keys().filter(|other| *other != node);
     state.restored_nodes = Arc::new(others.cloned().collect());
     cancel_deletions(&mut state);
+    if let Some(repository) = state.repository.as_mut().map(Arc::make_mut) {
+        repository.status = repository.status.forked(now);
+    }
     let mut ids = IdGenerator::new([0; 32]);
     let mut draft = Draft::new(&state, &mut ids, now);
     loss::lose_node(&mut draft, &former, |data| match data {
@@ -126,6 +129,9 @@ pub fn restore(
         let volume = Arc::make_mut(volume);
         // The new host has no old copies.
         volume.forget_unused_copy(node);
+        if volume.spec.backup.is_some() || volume.backups.is_some() {
+            volume.backups = Some(volume.backup_status().forked(now));
+        }
         if volumes.contains(&name) {
             volume.set_node(node);
             volume.is_created = true;

@@ -1,5 +1,6 @@
 //! Scales services without their Compose file. `wharfie scale` deploys the file instead.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use wharfie_model::deployment::DeploymentCause;
@@ -61,6 +62,7 @@ pub(super) fn scale(
         }
     }
     let entry = HistoryEntry {
+        snapshots: BTreeMap::new(),
         by,
         cause: DeploymentCause::Up,
         selected: services::with_steps(&before, stack, names),

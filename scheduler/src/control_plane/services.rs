@@ -788,6 +788,7 @@ pub(super) fn roll_back(
     migrations::run_due(draft, stack, &replaced, cause);
     schedule_dependents(draft, stack, &all, &replaced, &replaced);
     let entry = HistoryEntry {
+        snapshots: BTreeMap::new(),
         by,
         cause,
         selected: changed.clone(),

@@ -12,6 +12,7 @@ use wharfie_model::volume::{Volume, VolumeCopy, VolumeSpec};
 use super::command::{CopyStep, Reply};
 use super::error::CommandError;
 use super::resource;
+use crate::backups::failover;
 use crate::reconcile::{data, disruption, volume_copies};
 use crate::state::{Change, Draft, State};
 
@@ -175,6 +176,12 @@ fn obstacle(state: &State, volume: &Volume, to: Option<&NodeId>) -> Option<&'sta
         return Some(
             "a job or a one-off container is using it; wait for it to exit, or stop it. This includes standalone containers whose restart policy is `no` or `on-failure`",
         );
+    }
+    if volume.spec.is_shared() {
+        return Some("it is shared; copy or unpack the files on its storage");
+    }
+    if failover::is_being_set_aside(state, &volume.spec.name, to) {
+        return Some("the node is still setting its former data aside");
     }
     if !volume.spec.is_plain() {
         return Some(

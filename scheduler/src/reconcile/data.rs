@@ -7,6 +7,7 @@
 //! | bind mount that the stack writes to | the node in its record: see [`host_paths`] | a user adopts it on another node |
 //! | bind mount of `docker run` | the container's node: see [`standalone`] | the container is removed |
 //! | anonymous volumes | the node of the container and of each successor | the slot has no container |
+//! | [shared] volume or bind mount | none | |
 //! | `volumes_from` | the other container's node, or the borrowed volumes' node if that container is gone | |
 //!
 //! When a node is permanently gone, its data is *lost* ([`loss`]). Containers never start on an
@@ -19,6 +20,7 @@ pub mod devices;
 pub mod host_paths;
 pub(crate) mod inventory;
 pub mod loss;
+pub mod shared;
 pub mod standalone;
 pub mod survey;
 

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | removed | removed from the state |
 //! | down | replaced on other nodes, even if they were stopping for a successor; the node removes the old containers when it returns |
+//! | down, exclusive container | unchanged until the node is fenced: see [`fencing`] |
 //! | down, service being removed | removed from the state; the node removes them when it returns |
 //! | down, bound to the node | unchanged: only that node has their data |
 //! | down, no other node is eligible | unchanged until one is |
@@ -22,10 +23,11 @@ use wharfie_model::task::{DesiredState, StopRequest, Task, TaskState, TaskStatus
 
 use super::allocate::lease;
 use super::slot::{self, RerunCause};
-use super::{data, disruption, place, stop};
+use super::{data, disruption, fencing, place, stop};
 use crate::state::{Change, Draft, State, is_on_node};
 
 pub(super) fn pass(draft: &mut Draft<'_>) {
+    data::shared::release_nodes(draft);
     let unavailable: Vec<NodeId> = draft.state().unavailable_nodes().cloned().collect();
     for id in unavailable {
         let tasks: Vec<Arc<Task>> = draft.state().node_tasks(&id).cloned().collect();
@@ -84,6 +86,9 @@ fn replace_lost(draft: &mut Draft<'_>, node: &Node, task: &Task) {
     let Some(service) = draft.state().service_of(task).cloned() else {
         return;
     };
+    if fencing::awaits_fence(draft.state(), task) {
+        return;
+    }
     // The removal of a service does not wait for a node that may never return.
     if service.removal.is_some() {
         lease::record_container(draft, task);
@@ -103,7 +108,7 @@ fn replace_lost(draft: &mut Draft<'_>, node: &Node, task: &Task) {
 }
 
 /// Gives up a container on a node that is down. The node removes it when it returns.
-pub(super) fn abandon(draft: &mut Draft<'_>, node: &Node, task: &Task) {
+pub(crate) fn abandon(draft: &mut Draft<'_>, node: &Node, task: &Task) {
     make_way(draft, task);
     if !is_on_node(task) {
         draft.push(Change::RemoveTask(task.id.clone()));

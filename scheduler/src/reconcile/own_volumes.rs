@@ -66,8 +66,14 @@ pub(super) fn bind(draft: &mut Draft<'_>, spec: &ServiceSpec, task: &Task) {
             (None, _) => continue,
         };
         let mut bound = Volume::clone(&volume);
+        // The template may have changed while the slot had no container.
+        if let Some(template) = template.filter(|it| it.backup.is_some()) {
+            bound.spec.backup.clone_from(&template.backup);
+        }
         let is_reader = only_reads(&named.container, name);
-        if spec.mode.is_on_each_node() {
+        if volume.spec.is_shared() {
+            bound.mounted_on.insert(node.clone());
+        } else if spec.mode.is_on_each_node() {
             bound.add_node(node);
         } else if volume.node.as_ref().is_none_or(|home| home == node) {
             bound.set_node(node);
@@ -85,7 +91,7 @@ pub(super) fn bind(draft: &mut Draft<'_>, spec: &ServiceSpec, task: &Task) {
 }
 
 /// Returns whether a container is known to mount a volume read-only.
-pub(super) fn only_reads(container: &ContainerSpec, volume: &str) -> bool {
+pub(crate) fn only_reads(container: &ContainerSpec, volume: &str) -> bool {
     let mut mounts = (container.mounts.iter())
         .filter(|it| matches!(&it.source, MountSource::Volume { name, .. } if name == volume))
         .peekable();
@@ -107,4 +113,12 @@ fn create(draft: &Draft<'_>, spec: &ServiceSpec, task: &Task, template: &VolumeS
     let service = state.service_of(task).filter(|_| !is_external);
     let stack = service.and_then(|service| service.stack.clone());
     Volume::new(volume, stack, draft.now)
+}
+
+/// Returns the names of the volumes that a service's containers have from a template.
+pub(crate) fn instances(state: &State, service: &Service, template: &str) -> Vec<String> {
+    let name = |task: &Arc<Task>| {
+        content_template::fill(template, &container_data(state, &service.spec, task)).into_owned()
+    };
+    state.service_tasks(&service.id).map(name).collect()
 }

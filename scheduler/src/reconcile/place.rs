@@ -38,7 +38,7 @@ use self::selection::{Demand, NodeSelection};
 pub use self::unschedulable::{IneligibleReason, Unschedulable};
 use super::colocation::Ties;
 use super::data::{self, Requirement};
-use super::{nodes, own_volumes, restart, slot, volume_copies};
+use super::{fencing, nodes, own_volumes, restart, slot, volume_copies};
 use crate::assignment::spec_of;
 use crate::reconcile::cache::ReconcileCache;
 use crate::state::resource_usage::{Claim, holds_resources};
@@ -78,6 +78,14 @@ pub(super) fn pass(draft: &mut Draft<'_>, open: Vec<Arc<Task>>) {
                 draft.set_pending_reason(task, reason.to_string());
                 continue;
             }
+            let rival = fencing::rival(draft.state(), task)
+                .filter(|_| task.desired == DesiredState::Running);
+            if let Some(reason) =
+                rival.or_else(|| data::shared::awaited_first_user(draft.state(), &spec, task))
+            {
+                draft.set_pending_reason(task, reason);
+                continue;
+            }
             match placer.place(draft.state(), &mut group, &spec, task) {
                 Ok(node) => assign(draft, &spec, task, node),
                 Err(why) => draft.set_pending_reason(task, why.to_string()),
@@ -95,6 +103,7 @@ fn assign(draft: &mut Draft<'_>, spec: &ServiceSpec, task: &Task, node: NodeId) 
     task.resources = generic_resources::of(draft.state(), &spec.container, &task, &node);
     task.node = Some(node);
     data::bind(draft, spec, &task);
+    task.autonomy = fencing::autonomy(draft.state(), &task);
     draft.set_task(task);
 }
 

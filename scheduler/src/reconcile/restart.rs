@@ -15,6 +15,7 @@
 
 use std::sync::Arc;
 
+use wharfie_model::fencing::LEASE_EXPIRED;
 use wharfie_model::node::NodeStatus;
 use wharfie_model::restart::decide;
 use wharfie_model::service::{RestartCondition, Service};
@@ -164,8 +165,8 @@ pub(crate) fn run_before<'a>(state: &'a State, task: &Task) -> Option<&'a Arc<Ta
 /// Returns a container's previous run, if its own exit or its health check caused the restart.
 pub(crate) fn failed_run_before<'a>(state: &'a State, task: &Task) -> Option<&'a Arc<Task>> {
     run_before(state, task).filter(|run| {
-        let was_stopped =
-            run.status.state == TaskState::Shutdown && run.stopped_as_unhealthy.is_none();
+        let was_stopped = run.status.reason == LEASE_EXPIRED
+            || run.status.state == TaskState::Shutdown && run.stopped_as_unhealthy.is_none();
         !was_stopped && !must_join_again(&run.status)
     })
 }
@@ -351,7 +352,8 @@ fn next_run(state: &State, task: &Task) -> Option<RerunCause> {
     if status.state == TaskState::Rejected && (retries_creation || may_succeed()) {
         status.state = TaskState::Failed;
     }
-    if retries_creation {
+    // The program has not failed: it has made way for a replacement that never came.
+    if retries_creation || status.reason == LEASE_EXPIRED && !slot::must_not_repeat(state, task) {
         policy.condition = RestartCondition::OnFailure;
         policy.max_attempts = 0;
     }

@@ -39,6 +39,7 @@ use self::slots::{RolloutMode, Slot, SlotState};
 pub(crate) use self::slots::{failure, is_proven};
 pub(crate) use self::stalled::pause_if_stalled;
 use super::allocate::reuse;
+use super::fencing;
 use super::gate::{self, Gate};
 use super::place::{self, AvoidedNodes, Displaced, IneligibleReason};
 use super::{data, disruption, nodes, owners, slot, volume_copies};
@@ -477,7 +478,7 @@ fn advance(
             if is_first && !gate::may_start_created(draft.state(), service, new) {
                 return;
             }
-            if waits_for_copy(draft.state(), new) {
+            if waits_for_copy(draft.state(), new) || fencing::rival(draft.state(), new).is_some() {
                 return;
             }
             withdraw_unplaced(draft, new);
@@ -529,6 +530,9 @@ fn advance(
 
 /// Starts a container. Its deadline counts from now, however long ago it was created.
 fn start(draft: &mut Draft<'_>, new: &Task) {
+    if is_on_node(new) && fencing::rival(draft.state(), new).is_some() {
+        return;
+    }
     if new.status.state == TaskState::Ready {
         let mut status = Box::new(new.status.clone());
         status.at = draft.now;

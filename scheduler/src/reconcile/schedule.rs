@@ -21,6 +21,7 @@ use wharfie_model::service::{RestartCondition, Service, ServiceMode};
 use wharfie_model::task::{DesiredState, StopRequest, Task, TaskState};
 use wharfie_model::time::Timestamp;
 
+use super::fencing;
 use super::{nodes, place, restart, slot};
 use crate::state::{Change, Draft, State, is_on_node};
 
@@ -206,6 +207,7 @@ fn abandon_unreachable(draft: &mut Draft<'_>, service: &Service, job: &JobState)
     let state = draft.state();
     let unreachable: Vec<_> = current_tasks(state, service, job)
         .filter(|task| !task.status.state.is_terminal())
+        .filter(|task| !fencing::awaits_fence(state, task))
         .filter(|task| service.is_on_each_node() || !nodes::is_bound(state, service, task))
         .filter_map(|task| Some((state.nodes.get(task.node.as_ref()?)?.clone(), task.clone())))
         .filter(|(node, _)| node.status == NodeStatus::Down)

@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
+use wharfie_model::fencing::Autonomy;
 use wharfie_model::id::NodeId;
 use wharfie_model::node::{Availability, NodeStatus};
 use wharfie_model::rollout::RolloutPhase;
@@ -195,6 +196,7 @@ pub fn make(
         failures: 0,
         restarts: 0,
         failed_nodes: 0,
+        autonomy: Autonomy::Full,
         stopped_as_unhealthy: None,
         start_after: Timestamp::EPOCH,
         created_at: draft.now,

@@ -5,6 +5,7 @@ mod data;
 mod disruption;
 mod drain;
 mod failed_updates;
+mod fencing;
 mod fleet;
 mod global;
 mod mode_changes;

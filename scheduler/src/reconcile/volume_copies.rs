@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use wharfie_model::backup::BackupStep;
 use wharfie_model::data::Data;
 use wharfie_model::id::{ContainerId, NodeId};
 use wharfie_model::node::{Node, NodeState};
@@ -365,6 +366,10 @@ pub(crate) fn finish(draft: &mut Draft<'_>, volume: &Volume) {
     let following = destination(state, &name).map(|to| followers(state, &name, to));
     let mut volume = volume.clone();
     let target = volume.copy.take().and_then(|copy| copy.to);
+    if let Some(backups) = volume.backups.as_mut().filter(|_| following.is_none()) {
+        backups.restored_at = Some(draft.now);
+        backups.errors.remove(&BackupStep::Restore);
+    }
     let Some(node) = target.filter(|node| volume.node.as_ref() != Some(node)) else {
         return draft.push(Change::SetVolume(Arc::new(volume)));
     };
@@ -428,6 +433,13 @@ pub(super) fn move_users(draft: &mut Draft<'_>, volume: &str, to: &NodeId) {
         .iter()
         .filter(|task| task.node.as_ref() != Some(to))
         .map(|task| task.container.clone())
+        // Its own node removes an abandoned container when it returns.
+        .filter(|id| {
+            draft
+                .state()
+                .container(id)
+                .is_some_and(|run| run.status.state != TaskState::Orphaned)
+        })
         .collect();
     for container in containers {
         move_container(draft, &container, to);

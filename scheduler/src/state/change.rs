@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use wharfie_model::backup::Repository;
 use wharfie_model::cluster::Cluster;
 use wharfie_model::content::StoredContent;
 use wharfie_model::data::DataRecord;
@@ -78,6 +79,7 @@ pub enum Change {
     RemoveCertificate(String),
     SetAcmeAccount(Arc<AcmeAccount>),
     SetUiAccess(Arc<UiAccess>),
+    SetRepository(Option<Arc<Repository>>),
 
     SetTask(Arc<Task>),
     RemoveTask(TaskId),

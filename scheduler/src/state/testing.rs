@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
+use wharfie_model::fencing::Autonomy;
 use wharfie_model::id::{ContainerId, NetworkId, ServiceId, TaskId};
 use wharfie_model::lease::Leases;
 use wharfie_model::network::{Attachment, Network, NetworkSpec};
@@ -115,6 +116,7 @@ pub(crate) fn new_task(name: &str, number: usize) -> Task {
         failures: 0,
         restarts: 0,
         failed_nodes: 0,
+        autonomy: Autonomy::Full,
         stopped_as_unhealthy: None,
         resources: BTreeMap::new(),
         start_after: Timestamp::EPOCH,

@@ -1,6 +1,7 @@
 use proptest::prelude::*;
 use proptest::sample::select;
 use wharfie_model::container::{ContainerSpec, Resources};
+use wharfie_model::fencing::Autonomy;
 use wharfie_model::lease::Leases;
 use wharfie_model::node::Availability;
 use wharfie_model::rollout::Rollout;
@@ -21,6 +22,8 @@ fn batch(base: u64, name: &str) -> Batch {
         candidates: [].into(),
         also_on: BTreeSet::new(),
         unwritten_on: BTreeSet::new(),
+        mounted_on: BTreeSet::new(),
+        backups: None,
         is_global_only: false,
         is_anonymous: false,
         is_created: false,
@@ -160,6 +163,7 @@ fn task() -> impl Strategy<Value = Arc<Task>> {
                 failures: 0,
                 restarts: 0,
                 failed_nodes: 0,
+                autonomy: Autonomy::Full,
                 resources: BTreeMap::new(),
                 stopped_as_unhealthy: None,
                 start_after: Timestamp::EPOCH,

@@ -23,6 +23,7 @@ use wharfie_model::task::{DesiredState, Task, TaskState};
 
 use super::{ContainerStatus, ResourceStatus, ServicePhase, ServiceStatus, StackStatus};
 use crate::assignment::joined_containers;
+use crate::backups::failover;
 use crate::reconcile::gate::{self, Gate, gate_of_task};
 use crate::reconcile::restart::{self, is_final};
 use crate::reconcile::{data, network_users, rolling_restart, rollout, slot};
@@ -291,6 +292,9 @@ fn unavailable_data(state: &State, service: &Service, task: &Task) -> Option<Str
     let node = state.nodes.get(task.node.as_ref()?)?;
     if node.status != NodeStatus::Down {
         return None;
+    }
+    if let Some(reason) = failover::awaited(state, task) {
+        return Some(reason);
     }
     let name = node.name();
     let reason = match data::held_by(state, task).first() {

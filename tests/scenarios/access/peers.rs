@@ -41,6 +41,7 @@ pub(super) fn table() -> Table<(Caller, usize), Probe> {
             post("Renew its certificate", "/peer/renew", "no no no yes yes no no no"),
             post("Leave", "/peer/leave", "no no no yes yes no no no"),
             post("Open its session", "/peer/session", "no no no yes yes no no no"),
+            post("Renew the leases of its own containers", "/peer/lease", "no no no yes yes no no no"),
             post("Ask which nodes have an image", "/peer/images/providers", "no no no yes yes no no no"),
             post("Ask whether a node may pull an image", "/peer/images/access", "no no no yes yes no no no"),
             get("Pull the image of its own task", "/peer/blobs/", "{own}", "no no no yes yes no yes yes"),

@@ -45,6 +45,8 @@ enum Suite {
     Build,
     /// A cluster under faults, judged by its history
     Chaos,
+    /// Databases on local, shared and backed-up volumes, while their hosts fail
+    Storage,
     /// Real programs during updates, moves, restarts and backups
     Programs,
     /// Completed jobs, borrowed volumes and published ports during maintenance
@@ -61,7 +63,7 @@ impl Suite {
         match self {
             Self::ComposeFiles | Self::Container => 1,
             Self::Build | Self::Bystanders | Self::Fuzz => 2,
-            Self::Compose | Self::Programs => 3,
+            Self::Compose | Self::Programs | Self::Storage => 3,
             Self::Chaos | Self::Simulation => 5,
         }
     }
@@ -74,6 +76,7 @@ impl Suite {
             Self::Container => ("differential", "container::is_the_same_by_every_route"),
             Self::Build => ("differential", "build::agrees_with_buildkit"),
             Self::Chaos => ("chaos", "history_is_consistent"),
+            Self::Storage => ("chaos", "storage::databases_survive_their_hosts"),
             Self::Programs => ("programs", "guarantees_hold"),
             Self::Bystanders => ("programs", "bystanders::are_left_alone"),
             Self::Simulation => ("simulation", "all_invariants_hold_under_faults"),

@@ -11,6 +11,7 @@ pub mod job;
 pub mod locked;
 pub mod node;
 pub mod overview;
+pub mod snapshot;
 pub mod stack;
 pub mod ui;
 pub mod volume;

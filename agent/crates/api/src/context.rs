@@ -1,12 +1,14 @@
 //! The services that every handler may use, and the state that outlives a request.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use scheduler::control_plane::{Answer, Command};
 use scheduler::state::State;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
+use wharfie_archive::mirror::Mirror;
 use wharfie_builder::Builder;
 use wharfie_buildkit::BuildKit;
 use wharfie_cluster::Membership;
@@ -69,6 +71,8 @@ pub struct Context {
     pub execs: Execs,
     pub buildkit: Arc<BuildKit>,
     pub quorum_backoff: QuorumBackoff,
+    /// The copies of volumes that restic reads, by name. The lock serializes this node's backups.
+    pub mirrors: Arc<Mutex<BTreeMap<String, Mirror>>>,
 }
 
 impl Context {

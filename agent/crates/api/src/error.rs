@@ -227,6 +227,7 @@ fn command_error_status(error: &CommandError) -> StatusCode {
         | CommandError::HostPath(_)
         | CommandError::DataNotLost { .. }
         | CommandError::DataNotAdopted { .. }
+        | CommandError::DataProtection { .. }
         | CommandError::VolumesNotTakenOver { .. }
         | CommandError::UnfinishedReplacement { .. }
         | CommandError::DataOnDrainedNode { .. }

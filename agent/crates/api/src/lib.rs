@@ -74,6 +74,7 @@ mod typed;
 pub mod ui;
 mod upload;
 mod version;
+mod volume_plugins;
 mod x;
 
 pub use buildkit::new_buildkit;
@@ -84,6 +85,8 @@ use docker::webhooks;
 pub use error::EngineError;
 pub use listen::{ListenError, listen, socket_group};
 use remote::RemoteListener;
+pub use x::backups::schedule::run_snapshots;
+pub use x::volumes::snapshots::before_update::deployer;
 
 /// Serves the sockets until shutdown, then gives open connections a short grace period. Remote
 /// clients are forwarded to `socket`, which is one of those sockets. Meanwhile, events are

@@ -15,6 +15,14 @@ use crate::error::EngineError;
 /// A directory in the data root, with an empty file for each container.
 const DIRECTORY: &str = "paused-for-copy";
 
+/// Whether users see a pause.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Pause {
+    Visible,
+    /// For a short pause that no user has asked for.
+    Hidden,
+}
+
 fn file(context: &Context, container: &ContainerId) -> PathBuf {
     context.data_root.join(DIRECTORY).join(container.as_str())
 }
@@ -24,11 +32,20 @@ pub(crate) fn is_recorded(context: &Context, container: &ContainerId) -> bool {
 }
 
 /// Pauses a container until [`resume`]. Returns false if it is not running.
-pub(crate) async fn pause(context: &Context, container: &ContainerId) -> Result<bool, EngineError> {
+pub(crate) async fn pause(
+    context: &Context,
+    container: &ContainerId,
+    pause: Pause,
+) -> Result<bool, EngineError> {
+    context.containers.hidden_pause_ended(container).await;
     std::fs::create_dir_all(context.data_root.join(DIRECTORY))
         .and_then(|()| durable::replace(&file(context, container), b""))
         .map_err(|error| EngineError::internal(&error))?;
-    let Err(error) = context.containers.pause(container).await else {
+    let paused = match pause {
+        Pause::Visible => context.containers.pause(container).await,
+        Pause::Hidden => context.containers.pause_hidden(container).await,
+    };
+    let Err(error) = paused else {
         return Ok(true);
     };
     resume(context, container).await;
@@ -39,7 +56,7 @@ pub(crate) async fn pause(context: &Context, container: &ContainerId) -> Result<
 }
 
 pub(crate) async fn resume(context: &Context, container: &ContainerId) {
-    if let Err(error) = context.containers.unpause(container).await {
+    if let Err(error) = context.containers.resume(container).await {
         tracing::debug!(%container, %error, "a container that was paused for a copy has exited");
     }
     // If the file remains, the next startup resumes a container that is already running.

@@ -173,6 +173,22 @@ pub(super) async fn post_json<T: DeserializeOwned>(
     serde_json::from_slice(&bytes).map_err(|error| target.invalid_response(error).into())
 }
 
+/// Like [`post_json`], for work that may take any time.
+pub(super) async fn post_job<T: DeserializeOwned>(
+    context: &Context,
+    target: &Target,
+    path: &str,
+    body: &impl serde::Serialize,
+) -> Result<T, EngineError> {
+    let body = serde_json::to_vec(body).map_err(|error| EngineError::internal(&error))?;
+    let body = post_without_timeout(context, target, path, Body::from(body)).await?;
+    let bytes = tokio::select! {
+        bytes = body::collect(body, MAX_RESPONSE_BYTES) => bytes.map_err(|error| target.invalid_response(error))?,
+        error = stream::node_lost(context, target) => return Err(error.into()),
+    };
+    serde_json::from_slice(&bytes).map_err(|error| target.invalid_response(error).into())
+}
+
 async fn send(
     context: &Context,
     target: &Target,
@@ -230,6 +246,16 @@ pub(super) async fn post_stream(
     path: &str,
     body: Body,
 ) -> Result<Body, EngineError> {
+    let body = post_without_timeout(context, &target, path, body).await?;
+    Ok(stream::body(context.clone(), target, body))
+}
+
+async fn post_without_timeout(
+    context: &Context,
+    target: &Target,
+    path: &str,
+    body: Body,
+) -> Result<hyper::body::Incoming, EngineError> {
     let request = Request::builder()
         .method("POST")
         .uri(path_on_node(path))
@@ -241,12 +267,11 @@ pub(super) async fn post_stream(
         response = peers.request_without_timeout(&target.peer, request) => {
             response.map_err(|error| target.no_response(error))?
         }
-        error = stream::node_lost(context, &target) => return Err(error.into()),
+        error = stream::node_lost(context, target) => return Err(error.into()),
     };
     let status = response.status();
     if status.is_success() {
-        let body = response.into_body();
-        return Ok(stream::body(context.clone(), target, body));
+        return Ok(response.into_body());
     }
     let bytes = body::collect(response.into_body(), MAX_RESPONSE_BYTES)
         .await

@@ -3,6 +3,7 @@
 //!
 //! The endpoints are declared in [`endpoint`](crate::endpoint), and their bodies are in [`wharfie_api_types::x`].
 
+pub(crate) mod backups;
 pub(crate) mod build;
 pub(crate) mod cluster;
 pub(crate) mod cluster_backup;
@@ -21,6 +22,7 @@ pub(crate) mod login;
 mod overview;
 mod plan;
 mod pull_override;
+mod restored_workers;
 pub(crate) mod route;
 mod run;
 mod stack_actions;

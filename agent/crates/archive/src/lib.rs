@@ -44,6 +44,7 @@
 
 pub mod create;
 pub mod decompress;
+pub mod mirror;
 pub mod pack;
 pub mod path;
 pub mod precopy;
@@ -52,9 +53,12 @@ pub mod tarball;
 pub mod unpack;
 pub mod walk;
 
+#[cfg(test)]
+mod edits;
 mod owner_map;
 mod root;
 mod sparse;
+mod writeback;
 
 pub use owner_map::{IdRange, OwnerMap};
 pub use root::{Root, RootOptions};

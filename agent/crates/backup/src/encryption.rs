@@ -86,7 +86,7 @@ impl<R: Read> Read for Decrypter<R> {
     }
 }
 
-fn encrypt_with<W: Write>(
+pub(super) fn encrypt_with<W: Write>(
     output: W,
     passphrase: &str,
     work_factor: u8,

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | [`encryption`] | the encrypted file format |
 //! | [`format`](mod@format) | the archive format for a whole cluster |
+//! | [`restic`] | runs restic for the backup repository |
 //!
 //! This crate only reads and writes the files. The API creates the archives and schedules regular
 //! backups.
@@ -34,6 +35,7 @@
 
 pub(crate) mod encryption;
 pub mod format;
+pub mod restic;
 
 use std::io::{self, Read, Write};
 use std::path::Path;
@@ -71,6 +73,18 @@ pub fn store_file(input: impl Read, path: &Path, passphrase: Option<&str>) -> io
     durable::replace_with(path, Durability::Synced, |file| {
         store(input, file, passphrase)
     })
+}
+
+/// Like [`store`], for the backup repository. The key derivation costs what restic's does for the same
+/// passphrase, and takes 32 MiB.
+///
+/// # Errors
+///
+/// Fails if the archive cannot be encrypted.
+pub fn seal(archive: &[u8], passphrase: &str) -> io::Result<Vec<u8>> {
+    const WORK_FACTOR: u8 = 15;
+    let output = encryption::encrypt_with(Vec::new(), passphrase, WORK_FACTOR)?;
+    Ok(compress(archive, output)?.finish()?.into_inner()?)
 }
 
 fn compress<W: Write>(mut input: impl Read, output: W) -> io::Result<W> {

@@ -175,6 +175,9 @@ pub fn warning(state: &State, raft_status: &RaftStatus) -> Option<String> {
             "At least half of the nodes stopped responding at the same time. This may be a network failure, so their containers are not replaced yet. To replace them now, run `wharfie node update --availability drain NODE`.".into(),
         );
     }
+    if !scheduler::backups::warnings(state, wharfie_sys::clock::wall_time()).is_empty() {
+        return Some("A backup is late or has failed. `wharfie volume ls` has the details.".into());
+    }
     let managers = state.nodes.values().filter(|row| row.role == Role::Manager);
     let count = managers.count();
     (count > 0 && count % 2 == 0).then(|| {

@@ -14,7 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use scheduler::control_plane::command::{Command, Dependencies, DeployOptions};
+use futures::future::BoxFuture;
+use scheduler::control_plane::command::{Dependencies, DeployOptions};
 use scheduler::control_plane::history;
 use scheduler::reconcile::rollout::exited;
 use scheduler::state::State;
@@ -34,8 +35,12 @@ const REGISTRY_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum time between checks, since the leader may change and services may be added.
 const MAX_PAUSE: Duration = Duration::from_secs(60);
 
+/// Deploys a stack, after the snapshots that it asks for. Returns a message if that fails.
+pub type Deployer =
+    Box<dyn Fn(Stack, DeployOptions) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
+
 /// Runs on every manager; only the leader asks registries.
-pub async fn run(manager: ManagerHandle, puller: Arc<Puller>) {
+pub async fn run(manager: ManagerHandle, puller: Arc<Puller>, deploy: Deployer) {
     let mut due: BTreeMap<ServiceId, Instant> = BTreeMap::new();
     let mut states = manager.states();
     loop {
@@ -57,7 +62,7 @@ pub async fn run(manager: ManagerHandle, puller: Arc<Puller>) {
                 continue;
             }
             *next = now + interval;
-            if let Err(reason) = follow(&manager, &puller, &state, service).await {
+            if let Err(reason) = follow(&deploy, &puller, &state, service).await {
                 let image = &service.spec.container.image;
                 warn!(%service, %image, "cannot follow the image: {reason}");
             }
@@ -104,7 +109,7 @@ fn with_migrations(stack: &Stack, service: &str) -> BTreeSet<String> {
 }
 
 async fn follow(
-    manager: &ManagerHandle,
+    deploy: &Deployer,
     puller: &Puller,
     state: &State,
     service: &Service,
@@ -163,10 +168,5 @@ async fn follow(
     if let ServiceMode::Replicated { replicas } = service.spec.mode {
         options.scale.insert(name, replicas);
     }
-    let command = Command::Deploy {
-        stack: last.definition.clone(),
-        options,
-    };
-    let answer = manager.command(command).await;
-    answer.map(drop).map_err(|error| error.to_string())
+    deploy(last.definition.clone(), options).await
 }

@@ -10,6 +10,7 @@
 //! | [`api_socket`] | the node's socket in containers that mount an engine socket |
 //! | [`probe`] | health checks of running containers |
 //! | [`hook`] | container lifecycle hooks |
+//! | [`leases`] | renews the leases of containers that must not run twice |
 //! | [`share`] | volumes of other containers, files of images |
 //! | [`hidden_files`] | the files that an image's `VOLUME` hides |
 //! | [`hosts`] | the contents of `/etc/hosts` (pure) |
@@ -41,6 +42,7 @@ mod connections;
 mod hidden_files;
 mod hook;
 mod hosts;
+pub mod leases;
 mod logging;
 pub mod monitoring;
 pub mod node_info;
@@ -95,6 +97,7 @@ pub struct Drivers {
     pub api_sockets: ApiSockets,
     pub volumes: Arc<Volumes>,
     pub secrets: Arc<Secrets>,
+    pub leases: leases::RunLeases,
     pub clock: Clock,
     /// Defaults for settings that a container leaves unset.
     pub defaults: ContainerDefaults,

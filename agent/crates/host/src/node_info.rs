@@ -153,6 +153,7 @@ pub fn detect(
         ca: String::new(),
         ui_url: String::new(),
         wireguard_key: String::new(),
+        supports_failover: true,
         preserves_client_ip: wharfie_network::preserves_client_ip(),
     }
 }

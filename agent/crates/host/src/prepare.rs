@@ -270,6 +270,9 @@ impl LinuxHost {
                     recursive,
                     writable_below,
                 } => {
+                    if run.task.spec.is_shared_bind(mount) {
+                        self.drivers.volumes.check_shared(Path::new(path)).await?;
+                    }
                     let own = self.drivers.containers.directory(&run.task.container);
                     let copy = bind_copy::place(&run.task.spec, &run.configs, path, &own).await?;
                     is_copy = copy.is_some();

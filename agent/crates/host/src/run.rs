@@ -83,7 +83,7 @@ impl LinuxHost {
         self.check_volume_sources(run).await?;
         let image = self.image(run).await?;
         // Subpaths and `driver_opts` may have been unmounted since the container was prepared. A new
-        // tmpfs needs the files of the image again.
+        // tmpfs needs the files of the image again, and shared storage is checked again.
         let has_device = run.volumes.iter().any(|volume| !volume.is_plain());
         let has_subpath = task.spec.mounts.iter().any(|mount| {
             matches!(
@@ -94,7 +94,8 @@ impl LinuxHost {
                 }
             )
         });
-        if !task.joins.is_empty() || has_subpath || has_device {
+        if !task.joins.is_empty() || has_subpath || has_device || !task.spec.shared_binds.is_empty()
+        {
             self.write_bundle(run, &image).await?;
         } else {
             // An abandoned restore must not replace the data from now on.
@@ -111,7 +112,11 @@ impl LinuxHost {
         let created = self
             .drivers
             .containers
-            .create(&task.container, &task.id)
+            .create_with_lease(
+                &task.container,
+                &task.id,
+                self.drivers.leases.acquire(task).await?,
+            )
             .await;
         let pid = created.map_err(|error| start_error(&error))?.pid;
         let started = self.connect_and_open(run, pid).await;

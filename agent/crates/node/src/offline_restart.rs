@@ -64,7 +64,7 @@ impl OfflineRestarter {
             status.state,
             TaskState::Complete | TaskState::Failed | TaskState::Rejected
         );
-        if task.desired != DesiredState::Running || !has_ended {
+        if task.desired != DesiredState::Running || !has_ended || !task.autonomy.is_full() {
             return RestartDecision::Leave;
         }
         let before = self.tally(task);

@@ -240,6 +240,9 @@ impl<H: Host> NodeLoop<H> {
                 self.observed.networks.remove(&id);
             }
             (Op::EnsureVolume(spec), _) => {
+                if let Some(former) = &spec.set_aside_from {
+                    self.observed.volumes.remove(former);
+                }
                 self.observed.volumes.insert(spec.name.clone(), Some(spec));
             }
             (Op::RemoveVolume(name), _) => {

@@ -470,6 +470,10 @@ impl Planner<'_> {
     }
 
     fn start(&mut self, task: &Arc<AssignedTask>) {
+        // The host may have been fenced while it was off.
+        if !task.autonomy.is_full() && self.wanted.source == AssignmentSource::Disk {
+            return;
+        }
         if self.is_backing_off(task) {
             return self.wake(self.start_after(task));
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use wharfie_model::assignment::AssignedTask;
 use wharfie_model::container::Sibling;
+use wharfie_model::fencing::LEASE_EXPIRED;
 use wharfie_model::id::ContainerId;
 use wharfie_model::join::Namespace;
 use wharfie_model::run::Exit;
@@ -251,6 +252,7 @@ fn of_exit(task: &AssignedTask, own: &HostContainer, exit: &Exit) -> TaskStatus 
     };
     let fault = match (&exit.error, exit.started_at) {
         _ if state != TaskState::Failed => None,
+        _ if reason == LEASE_EXPIRED => Some(Fault::Unknown),
         // Docker's exit codes for a container that could not be started.
         (_, None) if matches!(exit.code, 125..=127) => Some(Fault::Start),
         (_, None) => Some(Fault::Unknown),

@@ -44,6 +44,7 @@ use crate::memfd_exe;
 
 mod attach;
 mod create;
+mod hidden_pause;
 mod watch;
 
 pub use attach::AttachReservation;
@@ -64,6 +65,8 @@ pub struct Containers {
     exit_tx: mpsc::Sender<ExitEvent>,
     /// Changes when any container is paused or unpaused.
     freezer_tx: tokio::sync::watch::Sender<()>,
+    /// The containers in a [hidden pause](Self::pause_hidden).
+    hidden_pause_tx: tokio::sync::watch::Sender<BTreeSet<ContainerId>>,
     /// Containers with a run record whose shim has not written its state yet.
     creating: Mutex<BTreeSet<ContainerId>>,
     pub(super) mount_locks: MountLocks,
@@ -130,6 +133,7 @@ impl Containers {
                 spawner,
                 exit_tx,
                 freezer_tx: tokio::sync::watch::Sender::new(()),
+                hidden_pause_tx: tokio::sync::watch::Sender::default(),
                 creating: Mutex::default(),
                 mount_locks: MountLocks::default(),
                 reserved: Mutex::default(),
@@ -368,6 +372,7 @@ impl Containers {
         id: &ContainerId,
         request: ExecRequest,
     ) -> Result<ExecSession, ContainerError> {
+        self.hidden_pause_ended(id).await;
         let connection = self.connect_to_running(id).await?;
         ExecSession::start(id, connection, request).await
     }
@@ -397,16 +402,19 @@ impl Containers {
     }
 
     pub async fn pause(&self, id: &ContainerId) -> Result<(), ContainerError> {
+        self.hidden_pause_ended(id).await;
         self.freeze(id, FreezerState::Frozen).await
     }
 
     pub async fn unpause(&self, id: &ContainerId) -> Result<(), ContainerError> {
+        self.hidden_pause_ended(id).await;
         self.freeze(id, FreezerState::Thawed).await
     }
 
     /// Unpauses a container that is about to be stopped. A frozen program would not see the signal,
     /// and would be killed.
     pub async fn unpause_for_stop(&self, id: &ContainerId) {
+        self.hidden_pause_ended(id).await;
         let unpaused = match self.is_paused(id) {
             Ok(true) => self.unpause(id).await,
             other => other.map(drop),
@@ -473,8 +481,15 @@ impl Containers {
         .await
     }
 
-    /// Returns whether the container's processes are frozen, or `false` if it has no processes.
+    /// Returns whether the container is frozen, other than by a [hidden pause](Self::pause_hidden).
     pub fn is_paused(&self, id: &ContainerId) -> Result<bool, ContainerError> {
+        // No hidden pause begins or ends while this is borrowed.
+        let hidden = self.hidden_pause_tx.borrow();
+        Ok(!hidden.contains(id) && self.is_frozen(id)?)
+    }
+
+    /// Returns whether the container's processes are frozen, or `false` if it has no processes.
+    pub fn is_frozen(&self, id: &ContainerId) -> Result<bool, ContainerError> {
         let Some(cgroup) = self.cgroup(id)? else {
             return Ok(false);
         };

@@ -37,6 +37,7 @@ pub mod cdi;
 pub mod cgroup_parent;
 pub mod device;
 pub mod health;
+pub mod lease;
 pub mod log;
 pub mod oci;
 pub mod seccomp;

@@ -23,6 +23,7 @@ use wharfie_sys::durable::Durability;
 
 use super::ExecRequest;
 use super::runtime_error::RuntimeError;
+use crate::lease::LeaseFile;
 
 /// Maximum packet size. An exec whose arguments and environment exceed it fails.
 pub(super) use wharfie_sys::packet::MAX_PACKET_BYTES;
@@ -61,6 +62,9 @@ pub(super) struct CreateRequest {
     pub(super) durability: Durability,
     #[serde(default)]
     pub(super) secret_env: SecretEnv,
+    /// The shim kills the container when this lease expires.
+    #[serde(default)]
+    pub(super) lease: Option<LeaseFile>,
 }
 
 /// Variables (`NAME=VALUE`) that the process gets in addition to the variables in its bundle.

@@ -16,6 +16,8 @@
 //! | [`users`] | unmounts a volume after its last user | |
 //! | [`by_name`] | tracks the containers that mount an anonymous volume by its name | |
 //! | [`populate`] | populates a new volume from an image | |
+//! | [`plugin`] | calls Docker's volume plugins | |
+//! | [`shared`] | checks that shared storage is mounted and responds | |
 //! | [`staging`] | replaces the data of a volume atomically | |
 //! | [`secret`] | the files of secrets and configs | |
 //!
@@ -42,6 +44,7 @@
 //! ```
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
 
+pub mod plugin;
 pub mod secret;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -55,9 +58,9 @@ use tokio::sync::Mutex;
 use wharfie_model::id::ContainerId;
 use wharfie_model::sha256::Sha256;
 use wharfie_model::time::Timestamp;
-use wharfie_model::volume::VolumeSpec;
-use wharfie_sys::durable;
+use wharfie_model::volume::{STORAGE_UNAVAILABLE, VolumeSpec};
 use wharfie_sys::tasks::blocking;
+use wharfie_sys::{durable, if_exists};
 
 use options::MountOptions;
 
@@ -66,6 +69,7 @@ mod by_name;
 mod mounts;
 mod options;
 mod populate;
+mod shared;
 mod staging;
 mod users;
 
@@ -160,6 +164,7 @@ pub struct Volumes {
     /// `change_lock`.
     data_locks: Arc<Mutex<BTreeMap<String, Weak<DataLock>>>>,
     users: Arc<parking_lot::Mutex<users::Users>>,
+    probes: Arc<shared::Probes>,
 }
 
 /// A lock that counts how many times the volume is attached while someone holds a reference to it.
@@ -191,6 +196,7 @@ impl Volumes {
             change_lock: Arc::default(),
             data_locks: Arc::default(),
             users: Arc::default(),
+            probes: Arc::default(),
         };
         for (name, stored) in volumes.read_all()? {
             if let (None, Err(error)) = (stored, volumes.read(&name)) {
@@ -268,6 +274,16 @@ impl Volumes {
     /// `subpath` must exist in the volume, and its links must not escape the volume. Call
     /// [`Self::acquire`] or [`Self::guard`] first, or the mounts may be removed at any time.
     pub async fn attach(&self, name: &str, subpath: Option<&str>) -> Result<PathBuf, VolumeError> {
+        match self.inspect(name).await {
+            Ok(stored) if stored.spec.is_shared() && stored.spec.plugin().is_none() => {
+                self.attach_shared(&stored.spec, subpath).await
+            }
+            // This restores a damaged record, or reports it.
+            _ => self.mount(name, subpath).await,
+        }
+    }
+
+    async fn mount(&self, name: &str, subpath: Option<&str>) -> Result<PathBuf, VolumeError> {
         let subpath = subpath.map(str::to_owned);
         *self.data_lock(name).await.lock().await += 1;
         self.with_data(name, move |volumes, name| {
@@ -276,7 +292,9 @@ impl Volumes {
                 volumes.read_or_restore(name)?
             };
             let data = volumes.data_path(name);
-            if let Some(options) = MountOptions::parse(&stored.spec)? {
+            if let Some(driver) = stored.spec.plugin() {
+                volumes.mount_with_plugin(&stored.spec, driver)?;
+            } else if let Some(options) = MountOptions::parse(&stored.spec)? {
                 mounts::mount(&options, &data)?;
             }
             match subpath {
@@ -307,7 +325,11 @@ impl Volumes {
     /// Undoes [`Self::attach`]. The caller must ensure that no container still uses the volume.
     pub async fn detach(&self, name: &str) -> Result<(), VolumeError> {
         self.with_data(name, |volumes, name| {
-            mounts::unmount_below(&volumes.root.join(name))
+            mounts::unmount_below(&volumes.root.join(name))?;
+            if let Err(error) = volumes.unmount_from_plugin(name) {
+                tracing::warn!(%error, volume = name, "cannot unmount a volume, retrying at the next start");
+            }
+            Ok(())
         })
         .await
     }
@@ -340,6 +362,7 @@ impl Volumes {
         self.with_data(name, |volumes, name| {
             let path = volumes.root.join(name);
             mounts::unmount_below(&path)?;
+            volumes.remove_from_plugin(name)?;
             let removing = volumes.root.join(format!("{REMOVING}{name}"));
             // Delete the leftovers of an earlier attempt that failed halfway.
             if removing.exists() {
@@ -432,15 +455,12 @@ impl Volumes {
 
     fn create(&self, mut stored: StoredVolume) -> Result<PathBuf, VolumeError> {
         let name = checked(&stored.spec.name)?.to_owned();
-        if !matches!(stored.spec.driver.as_str(), "" | "local") {
-            return Err(VolumeError::Driver {
-                name,
-                driver: stored.spec.driver,
-            });
-        }
         MountOptions::parse(&stored.spec)?;
+        if let Some(former) = stored.spec.set_aside_from.take() {
+            self.rename(&former, &name)?;
+        }
         match self.read_or_restore(&name) {
-            Ok(existing) if existing.spec.driver_opts != stored.spec.driver_opts => {
+            Ok(existing) if !existing.spec.has_same_storage(&stored.spec) => {
                 return Err(VolumeError::OptionsDiffer { name });
             }
             Ok(existing) => {
@@ -463,6 +483,16 @@ impl Volumes {
             Err(error) => return Err(error),
         }
         Ok(self.data_path(&name))
+    }
+
+    /// Renames a volume's directory, unless that has been done. The caller then rewrites the record.
+    fn rename(&self, former: &str, name: &str) -> Result<(), VolumeError> {
+        let (from, to) = (self.root.join(checked(former)?), self.root.join(name));
+        if !to.try_exists().map_err(io_error("read", &to))? {
+            mounts::detach_below(&from.join(mounts::SUBPATHS))?;
+            if_exists::found(fs::rename(&from, to)).map_err(io_error("rename", &from))?;
+        }
+        Ok(())
     }
 
     fn create_anonymous(
@@ -618,8 +648,6 @@ pub enum VolumeError {
         "`{name}` is not a valid volume name: begin with a letter or digit, followed by letters, digits, `_`, `.` and `-`"
     )]
     InvalidName { name: String },
-    #[error("volume `{name}` has the driver `{driver}`, but only `local` is supported")]
-    Driver { name: String, driver: String },
     #[error(
         "the record of volume `{name}` ({path}) is damaged, but its data is kept; redeploy the stack that declares the \
          volume, or remove the volume and its data with `wharfie volume rm {name}`"
@@ -637,6 +665,8 @@ pub enum VolumeError {
     Subpath { subpath: String, source: io::Error },
     #[error("the subpath `{subpath}` points outside the volume")]
     SubpathOutside { subpath: String },
+    #[error("{STORAGE_UNAVAILABLE}: {reason}")]
+    Unavailable { reason: String },
     #[error("{path} is in use")]
     Busy { path: PathBuf },
     #[error(

@@ -25,14 +25,16 @@ const SUBPATH_RECORD: &str = "path";
 
 /// Mounts a file system at the data directory, unless it is mounted there.
 pub(super) fn mount(options: &MountOptions, data: &Path) -> Result<(), VolumeError> {
-    if mounted_below(data)?.iter().any(|path| path == data) {
-        let is_bind = options.flags.contains(MsFlags::MS_BIND);
-        if !is_bind || !is_outdated(data, Path::new(&options.device)) {
+    if is_mounted(data)? {
+        if !options.is_bind() || !is_outdated(data, Path::new(&options.device)) {
             return Ok(());
         }
         detach_below(data)?;
     }
-    let text = resolve_nfs_address(options).map_err(io_error("resolve the server of", data))?;
+    if options.kind == "glusterfs" {
+        return run_helper(options, data).map_err(io_error("mount", Path::new(&options.device)));
+    }
+    let text = resolve_address(options).map_err(io_error("resolve the server of", data))?;
     let mount = |flags| {
         nix::mount::mount(
             Some(options.device.as_str()),
@@ -53,6 +55,31 @@ pub(super) fn mount(options: &MountOptions, data: &Path) -> Result<(), VolumeErr
     Ok(())
 }
 
+pub(super) fn is_mounted(path: &Path) -> Result<bool, VolumeError> {
+    Ok(mounted_below(path)?.iter().any(|it| it == path))
+}
+
+/// Mounts a file system whose client is a program.
+fn run_helper(options: &MountOptions, data: &Path) -> io::Result<()> {
+    let mut command = std::process::Command::new("mount");
+    command.args([
+        "-t",
+        &options.kind,
+        "-o",
+        &options.words(),
+        "--",
+        &options.device,
+    ]);
+    let output = command.arg(data).output()?;
+    if output.status.success() {
+        return Ok(());
+    }
+    let text = String::from_utf8_lossy(&[output.stderr, output.stdout].concat()).into_owned();
+    Err(io::Error::other(
+        Vec::from_iter(text.split_whitespace()).join(" "),
+    ))
+}
+
 /// Returns whether the source of a bind mount is known to be another file by now. Containers overlap
 /// during an update, so a mount may never be unused.
 fn is_outdated(mount_point: &Path, source: &Path) -> bool {
@@ -60,9 +87,9 @@ fn is_outdated(mount_point: &Path, source: &Path) -> bool {
     identity(source).is_some_and(|current| identity(mount_point) != Some(current))
 }
 
-/// Resolves the hostname in `addr=`, since the kernel's NFS client only accepts addresses.
-fn resolve_nfs_address(options: &MountOptions) -> io::Result<String> {
-    if !options.kind.starts_with("nfs") {
+/// Resolves the hostname in `addr=`, since the kernel's NFS and SMB clients only accept addresses.
+fn resolve_address(options: &MountOptions) -> io::Result<String> {
+    if !matches!(options.kind.as_str(), "nfs" | "nfs4" | "cifs" | "smb3") {
         return Ok(options.data.clone());
     }
     let resolve = |option: &str| {

@@ -41,8 +41,24 @@ const FLAGS: &[(&str, MsFlags, bool)] = &[
 ];
 
 impl MountOptions {
-    /// Parses a volume's options. Returns `None` for a plain volume.
+    pub(super) fn is_bind(&self) -> bool {
+        self.flags.contains(MsFlags::MS_BIND)
+    }
+
+    /// Returns the value for `mount -o`.
+    pub(super) fn words(&self) -> String {
+        let set = FLAGS
+            .iter()
+            .filter(|(_, flag, sets)| *sets && self.flags.contains(*flag));
+        let words = set.map(|(name, ..)| *name).chain([self.data.as_str()]);
+        Vec::from_iter(words.filter(|word| !word.is_empty())).join(",")
+    }
+
+    /// Parses a volume's options. Returns `None` for a plain volume, and for a plugin's.
     pub(super) fn parse(spec: &VolumeSpec) -> Result<Option<Self>, VolumeError> {
+        if spec.plugin().is_some() {
+            return Ok(None);
+        }
         let fail = |reason: String| VolumeError::Options {
             name: spec.name.clone(),
             reason,

@@ -144,7 +144,7 @@ impl StagedVolume {
     }
 
     /// Syncs the data to disk. That may take minutes, so no lock is held.
-    async fn synced(self) -> Result<Self, VolumeError> {
+    pub async fn synced(self) -> Result<Self, VolumeError> {
         tasks::blocking(move || {
             // Sync all files with one call, since syncing each would take milliseconds per file.
             let synced = File::open(&self.path).and_then(|directory| Ok(syncfs(&directory)?));

@@ -122,15 +122,15 @@ fn invalid_names_drivers_and_changed_options_are_refused() {
             );
         }
         volumes.remove("../volumes").await.unwrap_err();
+        volumes.ensure(&spec("data", &[]), NOW).await.unwrap();
         let other = VolumeSpec {
             driver: "nfs".to_owned(),
             ..spec("data", &[])
         };
         assert!(matches!(
             volumes.ensure(&other, NOW).await,
-            Err(VolumeError::Driver { .. })
+            Err(VolumeError::OptionsDiffer { .. })
         ));
-        volumes.ensure(&spec("data", &[]), NOW).await.unwrap();
         let changed = spec("data", &[("type", "tmpfs"), ("device", "tmpfs")]);
         assert!(matches!(
             volumes.ensure(&changed, NOW).await,

@@ -110,7 +110,7 @@ impl Volumes {
                 if MountOptions::parse(&volumes.read(name)?.spec)?.is_some() {
                     mounts::detach_below(&volumes.data_path(name))?;
                 }
-                Ok(())
+                volumes.unmount_from_plugin(name)
             });
             match detached.await {
                 Ok(()) | Err(VolumeError::NotFound { .. } | VolumeError::Interrupted) => {}

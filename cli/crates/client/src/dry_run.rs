@@ -126,6 +126,9 @@ impl Request<'_> {
             ("GET", ["x", "volumes", _, "archive"] | ["x", "cluster", "backup"]) => false,
             ("GET" | "HEAD", _)
             | ("POST", ["x", "stacks", _, "plan", ..] | ["containers", _, "wait"]) => true,
+            ("POST", ["x", "snapshots", "restore"] | ["x", "stacks", _, "restore"]) => {
+                !is_unset("preview")
+            }
             ("POST", ["x", "cluster", "tokens" | "lock"]) => {
                 is_unset("rotate") && self.body["autolock"].is_null()
             }
@@ -243,6 +246,10 @@ impl Request<'_> {
                     self.field("node")
                 )
             }
+            ("PUT", ["repository"]) => "set the backup repository".to_owned(),
+            (_, ["repository"]) => "unset the backup repository".to_owned(),
+            (_, ["snapshots"]) => "take snapshots".to_owned(),
+            (_, ["nodes", name, "fence"]) => format!("fence node {name}"),
             (_, ["ui", "tokens"]) => format!("create token {}", self.field("name")),
             (_, ["nodes", name]) => match self.field("role").as_str() {
                 "" => format!("update node {name}"),

@@ -55,20 +55,29 @@ pub(crate) struct PassphraseArgs {
 
 impl EncryptionArgs {
     fn passphrase(&self) -> Result<Option<String>, CliError> {
-        if let Some(path) = &self.passphrase.passphrase_file {
-            return Ok(Some(wharfie_backup::read_passphrase(path)?));
+        let is_encrypted = self.encrypt || self.passphrase.passphrase_file.is_some();
+        is_encrypted.then(|| self.passphrase.read_new()).transpose()
+    }
+}
+
+impl PassphraseArgs {
+    pub(crate) fn read(&self) -> io::Result<String> {
+        match &self.passphrase_file {
+            Some(path) => wharfie_backup::read_passphrase(path),
+            None => ask("Passphrase: "),
         }
-        if !self.encrypt {
-            return Ok(None);
-        }
-        let passphrase = ask("Passphrase: ")?;
-        if ask("Confirm the passphrase: ")? != passphrase {
+    }
+
+    /// Like [`Self::read`], but prompts twice.
+    pub(crate) fn read_new(&self) -> Result<String, CliError> {
+        let passphrase = self.read()?;
+        if self.passphrase_file.is_none() && ask("Confirm the passphrase: ")? != passphrase {
             return Err(CliError::new("the passphrases do not match"));
         }
         if passphrase.is_empty() {
             return Err(CliError::new("the passphrase is empty"));
         }
-        Ok(Some(passphrase))
+        Ok(passphrase)
     }
 }
 
@@ -184,10 +193,7 @@ pub(crate) fn open(
         let opened = File::open(file);
         Box::new(opened.with_context(|| format!("cannot read {}", file.display()))?)
     };
-    let opened = wharfie_backup::open(input, move || match passphrase.passphrase_file {
-        Some(path) => wharfie_backup::read_passphrase(&path),
-        None => ask("Passphrase: "),
-    });
+    let opened = wharfie_backup::open(input, move || passphrase.read());
     Ok(opened.with_context(|| format!("cannot open the backup {}", file.display()))?)
 }
 

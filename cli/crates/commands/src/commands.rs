@@ -46,6 +46,7 @@ mod ps;
 mod publish;
 pub(crate) mod pull;
 mod push;
+mod repository;
 mod resource;
 mod restart;
 mod rm;
@@ -121,6 +122,7 @@ pub(crate) enum Command {
     Builder(builder::Args),
     Container(container::Args),
     Ingress(ingress::Args),
+    Repository(repository::Args),
     Volume(volume::Args),
     Volumes(volumes::Args),
     Network(network::Args),
@@ -190,6 +192,7 @@ impl Command {
             Self::Image(args) => args.run(context).await,
             Self::Container(args) => args.run(context).await,
             Self::Ingress(args) => args.run(context).await,
+            Self::Repository(args) => args.run(context).await,
             Self::Volume(args) => args.run(context).await,
             Self::Volumes(args) => args.run(context).await,
             Self::Network(args) => args.run(context).await,

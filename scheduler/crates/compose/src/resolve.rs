@@ -18,6 +18,7 @@ mod policy;
 mod pre_start;
 mod schedule;
 mod service;
+mod storage;
 mod swarm_template;
 
 use std::collections::BTreeMap;
@@ -34,6 +35,7 @@ use super::normalize::Selection;
 pub use build::{Dockerfile, ServiceBuild};
 pub(super) use policy::SERVICE_SETTINGS;
 pub(super) use pre_start::step_name;
+pub(super) use storage::{MOUNT_SETTINGS, VOLUME_SETTINGS};
 
 /// Resolves the parts of a stack.
 pub(super) struct Resolver<'a> {
@@ -59,6 +61,7 @@ pub(super) fn stack(
     let configs = resolver.contents("configs");
     let networks = resolver.networks();
     let volumes = resolver.volumes();
+    resolver.check_shared_binds();
     let mut services = resolver.services(&secrets, &configs);
     resolver.pre_start(&mut services);
     let builds = resolver.builds(&secrets);

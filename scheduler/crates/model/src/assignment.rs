@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::Secret;
 use crate::container::{ContainerSpec, Protocol};
+use crate::fencing::Autonomy;
 use crate::http_route::BackendProtocol;
 use crate::id::{ContainerId, NetworkId, NodeId, TaskId};
 use crate::join::Join;
@@ -120,6 +121,8 @@ pub struct AssignedTask {
     /// have newer data.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_held: bool,
+    #[serde(default, skip_serializing_if = "Autonomy::is_full")]
+    pub autonomy: Autonomy,
     /// The services in the same stack that the container depends on. On host shutdown, it is
     /// stopped before them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -120,6 +120,9 @@ pub struct ClusterSettings {
     /// The key with which managers encrypt their own keys. They need it after a reboot.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unlock_key: Option<Secret>,
+    /// The shell command with which the leader fences a node. It may contain a password.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fence_command: Option<Secret>,
 }
 
 fn is_zero(number: &u64) -> bool {
@@ -140,6 +143,7 @@ impl Default for ClusterSettings {
             encrypts_networks: false,
             ingress_label: None,
             unlock_key: None,
+            fence_command: None,
         }
     }
 }

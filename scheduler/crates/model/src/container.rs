@@ -13,6 +13,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::content::{FORMER_MARK, SecretBytes, current_name};
+use super::fencing::NodeLossPolicy;
 use super::image::ImagePin;
 use super::join::Join;
 
@@ -79,6 +80,12 @@ pub struct ContainerSpec {
     /// Copies of host paths that are mounted, for nodes that do not have them.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub bind_copies: BTreeMap<String, BindCopy>,
+    /// The targets of the bind mounts whose sources are on a cluster file system.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub shared_binds: Vec<String>,
+    /// A run gets its lease when it starts, so changing this replaces the container.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub on_node_loss: Option<NodeLossPolicy>,
     /// Containers whose volumes and bind mounts it shares, except at its own mount targets.
     pub volumes_from: Vec<VolumesFrom>,
     pub secrets: Vec<FileGrant>,
@@ -124,6 +131,10 @@ pub struct ContainerSpec {
 }
 
 impl ContainerSpec {
+    pub fn is_shared_bind(&self, mount: &Mount) -> bool {
+        self.shared_binds.contains(&mount.target)
+    }
+
     /// Returns the names of a container's named volumes, once per mount.
     pub fn named_volumes(&self) -> impl Iterator<Item = &str> {
         self.mounts.iter().filter_map(|mount| match &mount.source {

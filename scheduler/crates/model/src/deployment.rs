@@ -1,9 +1,10 @@
 //! A stack's history: its most recent deployments, each with the resulting definition.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::backup::LocalSnapshot;
 use super::stack::Stack;
 use super::time::Timestamp;
 
@@ -37,6 +38,12 @@ pub struct Deployment {
     /// this deployment.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unfinished: Vec<String>,
+    /// One sentence for each restore of the stack's volumes since this deployment.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub restores: Vec<String>,
+    /// By volume: its data just before this deployment, as long as that is kept.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub snapshots: BTreeMap<String, LocalSnapshot>,
     /// All services that the stack had afterwards, with their exact images.
     pub definition: Stack,
     /// Set by the next deployment; see `scheduler::control_plane::history::outcome`.

@@ -19,6 +19,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod assignment;
+pub mod backup;
 pub mod cluster;
 pub mod container;
 pub mod content;
@@ -28,6 +29,7 @@ pub mod dependency;
 pub mod deployment;
 pub mod device_request;
 pub mod execution;
+pub mod fencing;
 pub mod go_template;
 pub mod http_route;
 pub mod id;

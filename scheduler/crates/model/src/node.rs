@@ -45,6 +45,9 @@ pub struct NodeDescription {
     /// The node's public key for encrypted networks, in hex; empty on a standalone host.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub wireguard_key: String,
+    /// Whether the node's release has run leases and the backup repository.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub supports_failover: bool,
 }
 
 /// Subnets with a prefix length of `size` within `base`.
@@ -180,6 +183,7 @@ impl Node {
             id: NodeId::new(name),
             description: NodeDescription {
                 hostname: name.to_owned(),
+                supports_failover: true,
                 ..NodeDescription::default()
             },
             labels: BTreeMap::new(),

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::container::Protocol;
 use super::data::Data;
+use super::fencing::Fence;
 use super::quantity::{Bytes, plural};
 use super::time::Timestamp;
 
@@ -28,6 +29,8 @@ pub struct NodeHealth {
     pub is_stalled: bool,
     /// Set from the beginning of the host's shutdown until the node's next start.
     pub handover: Option<Handover>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fence: Option<Fence>,
     /// Set for the workers in the backup from which the cluster was restored.
     pub after_restore: Option<AfterRestore>,
     /// The data that the worker's containers were running on when it connected to the restored cluster.

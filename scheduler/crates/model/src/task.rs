@@ -16,10 +16,12 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::fencing::Autonomy;
 use super::id::{ContainerId, NodeId, ServiceId, TaskId};
 use super::network::Attachment;
 use super::quantity::plural;
 use super::time::Timestamp;
+use super::volume::STORAGE_UNAVAILABLE;
 
 /// Rarely used fields are boxed: a cluster may have a million tasks.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -58,6 +60,9 @@ pub struct Task {
     /// Other nodes on which the slot has just failed to start a container.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub failed_nodes: u8,
+    /// Set when the run is placed, and never changed: a silent node would not learn of a change.
+    #[serde(default, skip_serializing_if = "Autonomy::is_full")]
+    pub autonomy: Autonomy,
     /// Set if the scheduler stops the task as unhealthy. Its exit then counts as a failure with
     /// this reason.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -283,7 +288,8 @@ impl TaskStatus {
     /// Such errors come from several processes and programs. All they have in common is the text of
     /// their `errno`, in upper or lower case.
     pub fn is_host_failure(&self) -> bool {
-        const HOST_ERRORS: [&str; 7] = [
+        const HOST_ERRORS: [&str; 8] = [
+            STORAGE_UNAVAILABLE,
             "no space left on device",
             "quota exceeded",
             "input/output error",

@@ -1,12 +1,17 @@
 //! Named volumes. A volume belongs to the node with its data; the scheduler places its users there.
+//! A [shared](VolumeSpec::is_shared) volume belongs to no node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::backup::{BackupPolicy, BackupStatus};
 use super::id::NodeId;
 use super::lease::Leases;
 use super::time::Timestamp;
+
+/// Begins the error of a node that cannot use shared storage or a volume plugin.
+pub const STORAGE_UNAVAILABLE: &str = "the storage is unavailable";
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -21,25 +26,64 @@ pub struct VolumeSpec {
     pub labels: BTreeMap<String, String>,
     /// Not managed by this stack: it must exist, and `down -v` keeps it.
     pub external: bool,
+    /// `x-wharfie.shared`, or a plugin with global scope. See [`Self::is_shared`].
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub shared: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup: Option<Box<BackupPolicy>>,
+    /// `x-wharfie: {snapshot: before-update}`
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub snapshot_before_update: bool,
+    /// The volume whose directory the node renames to create this one, after that volume was
+    /// restored on another node. Cleared when the node reports the new name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub set_aside_from: Option<String>,
 }
 
 impl VolumeSpec {
-    /// Returns whether the volume has no driver options. Its data is then in the volume's own
-    /// directory, and wharfie may copy, replace and delete it.
+    /// Returns whether the volume has no plugin and no driver options. Its data is then in the volume's
+    /// own directory, and wharfie may copy, replace and delete it.
     pub fn is_plain(&self) -> bool {
-        self.driver_opts.is_empty()
+        self.driver_opts.is_empty() && self.plugin().is_none()
+    }
+
+    /// Returns the name of the volume plugin, or `None` for the `local` driver.
+    pub fn plugin(&self) -> Option<&str> {
+        Some(self.driver.as_str()).filter(|driver| !matches!(*driver, "" | "local"))
+    }
+
+    /// Returns whether both definitions lead to the same files.
+    pub fn has_same_storage(&self, other: &Self) -> bool {
+        self.plugin() == other.plugin() && self.driver_opts == other.driver_opts
+    }
+
+    /// Returns an option of the `local` driver. A plugin gives its options their own meanings.
+    fn mount_option(&self, name: &str) -> Option<&String> {
+        self.driver_opts
+            .get(name)
+            .filter(|_| self.plugin().is_none())
+    }
+
+    /// Returns whether every node can mount the same files.
+    pub fn is_shared(&self) -> bool {
+        let kind = self.mount_option("type").map(String::as_str);
+        self.shared
+            || matches!(
+                kind,
+                Some("nfs" | "nfs4" | "cifs" | "smb3" | "ceph" | "glusterfs")
+            )
     }
 
     /// Returns whether the volume loses its files when its last container stops.
     pub fn is_in_memory(&self) -> bool {
-        let kind = self.driver_opts.get("type");
+        let kind = self.mount_option("type");
         kind.is_some_and(|kind| matches!(kind.as_str(), "tmpfs" | "ramfs" | "hugetlbfs"))
     }
 
     /// Returns the host directory or block device that `driver_opts` mount, or `None` for plain
-    /// volumes, network file systems and tmpfs.
+    /// volumes, shared volumes and tmpfs.
     pub fn host_device(&self) -> Option<&str> {
-        let device = self.driver_opts.get("device")?;
+        let device = self.mount_option("device").filter(|_| !self.is_shared())?;
         // `//server/share` is a CIFS export.
         (device.starts_with('/') && !device.starts_with("//")).then_some(device)
     }
@@ -69,6 +113,12 @@ pub struct Volume {
     /// The subset of `also_on` where no container has ever had write access.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unwritten_on: BTreeSet<NodeId>,
+    /// The nodes that have a mount point for a shared volume. None of them has its data.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub mounted_on: BTreeSet<NodeId>,
+    /// See [`Self::backup_status`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backups: Option<BackupStatus>,
     /// Whether only global services have used it, so that `node` is no different from the others.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_global_only: bool,
@@ -135,6 +185,8 @@ impl Volume {
             candidates: BTreeSet::new(),
             also_on: BTreeSet::new(),
             unwritten_on: BTreeSet::new(),
+            mounted_on: BTreeSet::new(),
+            backups: None,
             is_global_only: false,
             copy: None,
             moved_from: None,
@@ -150,17 +202,31 @@ impl Volume {
         }
     }
 
+    pub fn backup_status(&self) -> BackupStatus {
+        (self.backups.clone()).unwrap_or_else(|| BackupStatus::new(self.created_at))
+    }
+
+    /// Detaches a shared volume from the nodes that it had while it counted as local.
+    pub fn release_nodes(&mut self) {
+        self.mounted_on.extend(self.node.take());
+        self.mounted_on.append(&mut self.also_on);
+        self.unwritten_on.clear();
+        self.candidates.clear();
+        self.lost_on = None;
+    }
+
     /// Returns the nodes that hold the volume's data.
     pub fn nodes(&self) -> impl Iterator<Item = &NodeId> {
         self.node.iter().chain(&self.also_on)
     }
 
     /// Returns the nodes that hold the volume's data, plus the nodes with copies that are no longer
-    /// used.
+    /// used, or with a mount point.
     pub fn nodes_with_copies(&self) -> impl Iterator<Item = &NodeId> {
         self.nodes()
             .chain(&self.moved_from)
             .chain(&self.obsolete_on)
+            .chain(&self.mounted_on)
     }
 
     /// Returns whether the cluster has put a copy on the node, or is doing so.
@@ -224,6 +290,7 @@ impl Volume {
         self.also_on.remove(node);
         self.unwritten_on.remove(node);
         self.obsolete_on.remove(node);
+        self.mounted_on.remove(node);
         self.forget_unused_copy(node);
         if self.moved_from.as_ref() == Some(node) {
             self.moved_from = None;

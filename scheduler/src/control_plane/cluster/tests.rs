@@ -554,6 +554,8 @@ fn unbinds_and_reports_the_volumes_of_a_removed_node() {
             candidates: [].into(),
             also_on: BTreeSet::new(),
             unwritten_on: BTreeSet::new(),
+            mounted_on: BTreeSet::new(),
+            backups: None,
             is_global_only: false,
             is_anonymous: false,
             is_created: false,

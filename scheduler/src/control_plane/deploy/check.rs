@@ -39,6 +39,7 @@ pub(super) fn check(
     };
     cycles(state, stack, selected)?;
     external(state, stack, selected)?;
+    super::storage::check(state, stack, selected)?;
     joined(state, stack, selected)?;
     shared_services(state, stack, selected, options.start)?;
     names(state, stack, selected, &is_replaced)?;

@@ -96,6 +96,9 @@ fn written_data(state: &State, task: &Task) -> BTreeSet<Data> {
     };
     let stack = service.stack.as_deref().unwrap_or(NO_STACK);
     let mut data = mounted(stack, &filled_container(state, spec, task), Access::Write);
+    if !task.autonomy.is_full() {
+        data.extend(super::shared::written(state, task));
+    }
     if task.status.anonymous_volumes {
         data.insert(abandoned::unowned(&task.name));
     }

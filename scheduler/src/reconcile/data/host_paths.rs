@@ -59,15 +59,15 @@ pub struct BindMount {
     pub has_copy: bool,
 }
 
-/// Returns a container's bind mounts, excluding sockets, devices and other parts of the host
-/// system.
+/// Returns a container's bind mounts, excluding shared ones, and sockets, devices and other parts of
+/// the host system.
 pub fn bind_mounts(container: &ContainerSpec) -> impl Iterator<Item = BindMount> {
     container.mounts.iter().filter_map(|mount| {
         let MountSource::Bind { path, .. } = &mount.source else {
             return None;
         };
         let copy = container.bind_copies.get(path);
-        (!is_system_path(Path::new(path))).then(|| BindMount {
+        (!is_system_path(Path::new(path)) && !container.is_shared_bind(mount)).then(|| BindMount {
             path: path.clone(),
             is_writable: !mount.read_only,
             has_copy: matches!(copy, Some(BindCopy::Content { .. })),

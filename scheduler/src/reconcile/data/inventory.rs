@@ -26,6 +26,7 @@ use wharfie_model::task_report::FormerPath;
 use wharfie_model::volume::{Volume, VolumeSpec};
 
 use super::{host_paths, loss};
+use crate::backups::failover;
 use crate::reconcile::{slot, volume_copies};
 use crate::state::{Change, Draft, State};
 
@@ -58,7 +59,7 @@ pub(crate) fn observe(draft: &mut Draft<'_>, node: &NodeId, present: &[VolumeSpe
         let is_present = present.contains_key(volume.spec.name.as_str());
         if volume.node.as_ref() == Some(&node.id) {
             observe_home(draft, volume, node, is_present);
-        } else if !volume.is_expected_on(&node.id) {
+        } else if !volume.is_expected_on(&node.id) && !volume.spec.is_shared() {
             observe_other(draft, volume, &node.id, is_present, is_ahead);
         }
     }
@@ -68,7 +69,8 @@ pub(crate) fn observe(draft: &mut Draft<'_>, node: &NodeId, present: &[VolumeSpe
     let is_unknown = |spec: &&VolumeSpec| !state.volumes.contains_key(&spec.name);
     for spec in present.into_values().filter(is_unknown) {
         let stack = (spec.labels.get(PROJECT_LABEL)).or_else(|| spec.labels.get(STACK_LABEL));
-        let volume = Volume::new(spec.clone(), stack.cloned(), draft.now);
+        let mut volume = Volume::new(spec.clone(), stack.cloned(), draft.now);
+        volume.spec.set_aside_from = None;
         adopt(draft, &volume, &node.id);
     }
 }
@@ -123,6 +125,8 @@ fn observe_home(draft: &mut Draft<'_>, volume: &Volume, node: &Node, is_present:
     }
     let mut volume = volume.clone();
     volume.is_created = is_present;
+    // The node must never rename a later volume with the former name.
+    volume.spec.set_aside_from = None;
     if is_present || loss::has_no_home(draft.state(), &volume) {
         return draft.push(Change::SetVolume(Arc::new(volume)));
     }
@@ -140,6 +144,8 @@ fn observe_other(
     is_present: bool,
     is_ahead: bool,
 ) {
+    let is_present =
+        is_present && !failover::is_being_set_aside(draft.state(), &volume.spec.name, node);
     if is_present == volume.found_on.contains(node) {
         return;
     }

@@ -78,7 +78,10 @@ pub(crate) fn lose_node(draft: &mut Draft<'_>, node: &Node, survives: impl Fn(&D
 }
 
 /// Marks a volume as lost on a node. A global service continues with its data on the other nodes.
-pub(super) fn lose_volume(draft: &mut Draft<'_>, volume: &Volume, node: &Node) {
+pub(crate) fn lose_volume(draft: &mut Draft<'_>, volume: &Volume, node: &Node) {
+    if volume.spec.set_aside_from.is_some() {
+        return draft.push(Change::RemoveVolume(volume.spec.name.clone()));
+    }
     let is_lost = volume.node.as_ref() == Some(&node.id)
         && !volume.removing
         && !has_no_home(draft.state(), volume);

@@ -236,6 +236,8 @@ fn a_container_with_data_waits_for_its_node() {
             candidates: [].into(),
             also_on: BTreeSet::new(),
             unwritten_on: BTreeSet::new(),
+            mounted_on: BTreeSet::new(),
+            backups: None,
             is_global_only: false,
             is_anonymous: false,
             is_created: false,

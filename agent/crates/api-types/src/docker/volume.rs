@@ -17,9 +17,23 @@ pub struct VolumeInspect {
     pub created_at: String,
     pub labels: Option<BTreeMap<String, String>>,
     pub options: Option<BTreeMap<String, String>>,
+    /// Docker leaves the content to the driver. Only present for a volume with `backup`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub status: Option<VolumeStatus>,
     /// Only present in `GET /system/df`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub usage_data: Option<VolumeUsageData>,
+}
+
+/// The times are in RFC 3339.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct VolumeStatus {
+    pub last_backup: Option<String>,
+    pub last_verified: Option<String>,
+    pub is_late: bool,
+    /// Whether no node has the data.
+    pub is_lost: bool,
 }
 
 impl VolumeInspect {

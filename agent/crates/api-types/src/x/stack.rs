@@ -160,6 +160,9 @@ pub struct DeploymentSummary {
     pub cause: DeploymentCause,
     pub changed: Vec<String>,
     pub outcome: DeploymentOutcome,
+    /// One sentence for each restore of a volume after this deployment.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub restores: Vec<String>,
 }
 
 /// A former container, and the node with its log.

@@ -98,7 +98,8 @@ async fn create_image(context: &Context, mut request: ApiRequest) -> ApiResult {
             .events
             .container(&context.state(), &container, action)
     };
-    let is_paused = pauses && paused_for_copy::pause(context, &id).await?;
+    let is_paused =
+        pauses && paused_for_copy::pause(context, &id, paused_for_copy::Pause::Visible).await?;
     if is_paused {
         publish("pause");
     }

@@ -254,6 +254,11 @@ fn refuse_volume_driver(driver: &str, spec: &ContainerSpec) -> Result<(), Engine
     if !spec.mounts.iter().any(is_volume) {
         return Ok(());
     }
+    if wharfie_volume::plugin::names().contains(driver) {
+        return Err(bad_request(format!(
+            "--volume-driver is not supported: use --mount source=NAME,target=PATH,volume-driver={driver}"
+        )));
+    }
     Err(EngineError::NotFound(format!(
         "error looking up volume plugin {driver}: plugin \"{driver}\" not found"
     )))

@@ -207,7 +207,9 @@ fn constants() -> SystemInfo {
             driver: "nftables".into(),
         },
         plugins: Plugins {
-            volume: strings(&["local"]),
+            volume: std::iter::once("local".to_owned())
+                .chain(wharfie_volume::plugin::names())
+                .collect(),
             network: strings(&["bridge", "host", "ipvlan", "macvlan", "null", "overlay"]),
             authorization: None,
             log: strings(&["journald", "json-file", "local", "none", "syslog"]),

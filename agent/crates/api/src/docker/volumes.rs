@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use http::StatusCode;
+use scheduler::backups;
 use scheduler::control_plane::Command;
 use scheduler::reconcile::volume_copies;
 use scheduler::state::State;
 use wharfie_api_types::docker::config::DriverConfig;
-use wharfie_api_types::docker::volume::{VolumeCreate, VolumeInspect, VolumeList};
+use wharfie_api_types::docker::volume::{VolumeCreate, VolumeInspect, VolumeList, VolumeStatus};
 use wharfie_host::first_to_mount;
 use wharfie_model::container::MountSource;
 use wharfie_model::id::ContainerId;
@@ -16,6 +17,7 @@ use wharfie_model::task::{DesiredState, Task};
 use wharfie_model::time::Timestamp;
 use wharfie_model::volume::{Volume, VolumeSpec, is_generated_name};
 use wharfie_node::host::ObjectRef;
+use wharfie_sys::clock::wall_time;
 use wharfie_sys::time_format;
 use wharfie_volume::StoredVolume;
 
@@ -30,6 +32,7 @@ use crate::response;
 use crate::response::ApiResult;
 use crate::sorted::Sorted;
 use crate::stuck_removal;
+use crate::volume_plugins;
 
 /// A volume in a list.
 pub(super) struct VolumeRow {
@@ -89,7 +92,9 @@ pub(crate) async fn list(context: &Context, request: &ApiRequest) -> ApiResult {
             let is_dangling = !ref_counts.contains_key(*name) && !is_used(&state, name);
             names.matches(name)
                 && filters.match_labels(&row.spec.labels)
-                && filters.any("driver", |driver| driver == "local")
+                && filters.any("driver", |driver| {
+                    driver == row.spec.plugin().unwrap_or("local")
+                })
                 && filters.any("dangling", |filter| {
                     matches!(filter, "1" | "true") == is_dangling
                 })
@@ -98,7 +103,8 @@ pub(crate) async fn list(context: &Context, request: &ApiRequest) -> ApiResult {
         .collect();
     response::json(&Sorted(VolumeList {
         volumes,
-        warnings: None,
+        warnings: Some(backups::warnings(&state, wall_time()))
+            .filter(|it| !it.is_empty() && state.repository.is_some()),
     }))
 }
 
@@ -165,14 +171,37 @@ pub(super) fn describe(context: &Context, row: &VolumeRow) -> VolumeInspect {
     }
     VolumeInspect {
         name: spec.name.clone(),
-        driver: "local".into(),
-        scope: "local".into(),
+        driver: spec.plugin().unwrap_or("local").into(),
+        scope: if spec.plugin().is_some() && spec.shared {
+            "global"
+        } else {
+            "local"
+        }
+        .into(),
+        status: status(&context.state(), &spec.name),
         mountpoint: context.volumes.data_path(&spec.name).display().to_string(),
         created_at: time_format::rfc3339_seconds(row.created_at),
         labels: null_if_empty(labels),
         options: null_if_empty(spec.driver_opts.clone()),
         usage_data: None,
     }
+}
+
+/// Returns `None` on a worker, which knows nothing about backups.
+fn status(state: &State, name: &str) -> Option<VolumeStatus> {
+    let volume = state
+        .volumes
+        .get(name)
+        .filter(|it| it.spec.backup.is_some() && state.repository.is_some())?;
+    let status = volume.backup_status();
+    Some(VolumeStatus {
+        last_backup: status.latest.map(|it| time_format::rfc3339_seconds(it.at)),
+        last_verified: status
+            .verified
+            .map(|it| time_format::rfc3339_seconds(it.at)),
+        is_late: backups::is_late(volume, wall_time()),
+        is_lost: volume.lost_on.is_some(),
+    })
 }
 
 /// `GET /volumes/{name}`
@@ -219,29 +248,35 @@ pub(super) async fn ensure(
     driver: DriverConfig,
     labels: BTreeMap<String, String>,
 ) -> Result<(), EngineError> {
-    let DriverConfig {
-        name: driver,
-        options,
-    } = driver;
-    if !matches!(driver.as_str(), "" | "local") {
-        return Err(EngineError::NotFound(format!(
-            "create {name}: error looking up volume plugin {driver}: plugin \"{driver}\" not found"
-        )));
-    }
-    let is_known = |option: &&String| matches!(option.as_str(), "type" | "o" | "device" | "size");
-    if let Some(option) = options.keys().find(|option| !is_known(option)) {
+    let mut spec = VolumeSpec {
+        name: name.to_owned(),
+        driver: Some(driver.name)
+            .filter(|it| !it.is_empty())
+            .unwrap_or_else(|| "local".into()),
+        driver_opts: driver.options,
+        labels,
+        ..VolumeSpec::default()
+    };
+    volume_plugins::resolve_scope(&context.state(), &mut spec).await?;
+    let is_known = |option: &str| {
+        spec.plugin().is_some() || matches!(option, "type" | "o" | "device" | "size")
+    };
+    if let Some(option) = spec.driver_opts.keys().find(|option| !is_known(option)) {
         let text = format!("create {name}: invalid option: \"{option}\"");
         return Err(bad_request(text));
     }
     wait_for_removal(context, name).await?;
-    if !all(context, &context.state()).await?.contains_key(name) {
-        let spec = VolumeSpec {
-            name: name.to_owned(),
-            driver: "local".into(),
-            driver_opts: options,
-            labels,
-            external: false,
-        };
+    let existing = all(context, &context.state()).await?.remove(name);
+    if spec.plugin().is_some()
+        && existing
+            .as_ref()
+            .is_some_and(|it| it.spec.plugin() != spec.plugin())
+    {
+        return Err(EngineError::Conflict(format!(
+            "volume {name} already exists with another driver"
+        )));
+    }
+    if existing.is_none() {
         context.command(Command::CreateVolume { spec }).await?;
     }
     Ok(())

@@ -20,6 +20,10 @@ use wharfie_api_types::x::ingress::IngressStatus;
 use wharfie_api_types::x::job::{JobRequested, JobSummary};
 use wharfie_api_types::x::node::{NodeRemoved, NodeView, TaskView};
 use wharfie_api_types::x::overview::OverviewChange;
+use wharfie_api_types::x::snapshot::{
+    DataRollback, DataRollbackRequest, RepositoryView, RestoreRequest, RestoreStep, RestoredVolume,
+    TakeRequest,
+};
 use wharfie_api_types::x::stack::{
     Accepted, DeployRequest, DeploymentSummary, DownRequest, FormerLog, PlanAnswer, RunCreated,
     RunRequest, ServicesRequest, StackSummary,
@@ -27,6 +31,7 @@ use wharfie_api_types::x::stack::{
 use wharfie_api_types::x::ui::{CreatedUiToken, NewUiToken, UiTokenView};
 use wharfie_api_types::x::volume::{AdoptRequest, DiscardRequest, MoveRequest};
 use wharfie_build_input::BuildRequest;
+use wharfie_model::backup::{RepositoryAccess, Snapshot};
 use wharfie_model::id::ContainerId;
 use wharfie_model::run::FormerContainer;
 
@@ -260,6 +265,10 @@ described_endpoints! {
         UpdateNode { node } = POST "/x/nodes/{node}",
             state: Lookup, node: Manager, token: Deny, session: Deny, peer: Deny,
             request: Json<NodeUpdate>, response: Json<NodeView>;
+        /// Confirms that the host of a node is off.
+        FenceNode { node } = POST "/x/nodes/{node}/fence",
+            state: Lookup, node: Manager, token: Deny, session: Deny, peer: Deny,
+            request: Empty, response: Empty;
         /// Removes a node from the cluster.
         DeleteNode { node } = DELETE "/x/nodes/{node}",
             state: Lookup, node: Manager, token: Deny, session: Deny, peer: Deny,
@@ -302,6 +311,34 @@ described_endpoints! {
         DiscardData = POST "/x/volumes/discard",
             state: Lookup, node: Manager, token: Deny, session: Deny, peer: Deny,
             request: Json<DiscardRequest>, response: Empty;
+        /// Describes the backup repository.
+        InspectRepository = GET "/x/repository",
+            state: Response, node: Manager, token: Deny, session: Deny, peer: Deny,
+            request: Empty, response: Json<RepositoryView>;
+        /// Sets the backup repository, and creates it if needed.
+        SetRepository = PUT "/x/repository",
+            state: Lookup, node: Manager, token: Deny, session: Deny, peer: Deny,
+            request: Json<RepositoryAccess>, response: Empty;
+        /// Forgets the backup repository. Its snapshots are kept.
+        UnsetRepository = DELETE "/x/repository",
+            state: Lookup, node: Manager, token: Deny, session: Deny, peer: Deny,
+            request: Empty, response: Empty;
+        /// Lists the snapshots in the backup repository, oldest first.
+        ListSnapshots = GET "/x/snapshots",
+            state: Lookup, node: Manager, token: Deny, session: Deny, peer: Deny,
+            request: Empty, response: Json<Vec<Snapshot>>;
+        /// Takes snapshots of the given volumes. Without any: of all with `backup`, and of the cluster's state.
+        TakeSnapshots = POST "/x/snapshots",
+            state: Lookup, node: Manager, token: Deny, session: Deny, peer: Deny,
+            request: Json<Vec<String>>, response: Json<Vec<Snapshot>>;
+        /// Restores volumes from the backup repository.
+        RestoreSnapshots = POST "/x/snapshots/restore",
+            state: Lookup, node: Manager, token: Deny, session: Deny, peer: Deny,
+            request: Json<RestoreRequest>, response: Json<Vec<RestoredVolume>>;
+        /// Restores a stack's volumes from the snapshots before an update.
+        RollBackData { name } = POST "/x/stacks/{name}/restore",
+            state: Lookup, node: Manager, token: Deny, session: Deny, peer: Deny,
+            request: Json<DataRollbackRequest>, response: Json<DataRollback>;
         /// Returns the files of an image.
         ImageFiles = GET "/x/images/files",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Deny,
@@ -418,6 +455,18 @@ described_endpoints! {
         ReceiveVolume { name } = POST "/x/host/volumes/{name}/receive",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,
             request: Archive, response: Lines<CopyReceipt>;
+        /// Returns the ID of a backup repository, as this host finds it.
+        OpenRepository = POST "/x/host/repository",
+            state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,
+            request: Json<RepositoryAccess>, response: Json<String>;
+        /// Takes a snapshot of volumes on this host.
+        TakeSnapshot = POST "/x/host/snapshots",
+            state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,
+            request: Json<TakeRequest>, response: Json<Snapshot>;
+        /// Fetches snapshots, and then replaces the data of volumes on this host with them.
+        RestoreSnapshots = POST "/x/host/snapshots/restore",
+            state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,
+            request: Lines<RestoreStep>, response: Lines<Option<String>>;
         /// Moves or stops this host's containers. The daemon exits soon after the response.
         Shutdown = POST "/x/host/shutdown",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,

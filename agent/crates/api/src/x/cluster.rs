@@ -69,6 +69,11 @@ pub(crate) async fn route(
             Ok(Json(scheduler::drain::of(&state, node)))
         },
         E::UpdateNode { node } => update(&context, request, node).await,
+        E::FenceNode { node } => {
+            let node = resolve_self(&context, node).to_owned();
+            context.command(Command::FenceNode { node }).await?;
+            Ok(Empty)
+        },
         E::DeleteNode { node } => remove(&context, &request, node).await,
         E::CreateToken => ui_tokens::create(&context, request).await,
         E::ListTokens => ui_tokens::list(&context),

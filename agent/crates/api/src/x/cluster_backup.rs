@@ -167,10 +167,12 @@ fn to_json(value: &impl Serialize) -> Result<Vec<u8>, EngineError> {
 /// Returns the volumes that a backup can include: volumes that have been used and whose data is on
 /// their node.
 fn volumes_with_data(state: &State) -> Vec<String> {
-    let volumes = state
-        .volumes
-        .values()
-        .filter(|volume| volume.node.is_some() && !volume.removing && volume.spec.is_plain());
+    let volumes = state.volumes.values().filter(|volume| {
+        volume.node.is_some()
+            && !volume.removing
+            && volume.spec.is_plain()
+            && volume.spec.set_aside_from.is_none()
+    });
     volumes.map(|volume| volume.spec.name.clone()).collect()
 }
 

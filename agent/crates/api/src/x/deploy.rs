@@ -4,28 +4,25 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use scheduler::control_plane::command::{Command, DeployOptions, ExpectedService, Orphans, Reply};
 use scheduler::control_plane::host_binding::bind_ports;
 use scheduler::plan;
-use scheduler::reconcile::data::awaited;
 use scheduler::state::State;
 use wharfie_api_types::x::stack::{Accepted, DeployRequest};
 use wharfie_model::cluster::Secret;
 use wharfie_model::container::{NetworkMode, Protocol, PullPolicy};
 use wharfie_model::image::ImagePin;
 use wharfie_model::network::NetworkSpec;
-use wharfie_model::node::NodeState;
 use wharfie_model::service::ServiceSpec;
 use wharfie_model::stack::Stack;
-use wharfie_sys::clock::wall_time;
 
 use super::image_resolution::{Baseline, Resolution, ResolvedImages};
 use super::pull_override::FilePolicies;
+use super::restored_workers::wait_for_restored_workers;
+use super::volumes::snapshots::before_update;
 use super::{deploy_check, exposed_port, host_paths, image_resolution, linked_paths, login};
 use crate::Context;
-use crate::docker::lifecycle::wait_for_state;
 use crate::endpoint::body::Json;
 use crate::error::{EngineError, bad_request};
 use crate::request::ApiRequest;
@@ -90,6 +87,7 @@ impl Prepared {
         wait_for_restored_workers(context).await?;
         let state = context.state();
         let selected = options.dependencies.select(&stack, &options.services);
+        crate::volume_plugins::resolve_scopes(&state, &mut stack).await?;
         linked_paths::check(&state, &stack, &selected).await?;
         let survey = host_paths::survey(context, &stack).await;
         host_paths::check_available(&state, &stack, &selected, &survey)?;
@@ -212,7 +210,7 @@ impl Prepared {
         Ok(())
     }
 
-    pub(super) async fn deploy(mut self, context: &Context) -> Result<Accepted, EngineError> {
+    pub(super) async fn deploy(mut self, context: &Arc<Context>) -> Result<Accepted, EngineError> {
         let mut images = self.resolve_images(context).await?;
         let selected = (self.options.dependencies).select(&self.stack, &self.options.services);
         self.file_policies
@@ -247,6 +245,8 @@ impl Prepared {
         let keeps_orphans = options.orphans == Orphans::Keep;
         let has_routes = (stack.services.values()).any(|service| !service.routes.is_empty());
         let name = stack.name.clone();
+        options.snapshots = before_update::take(context, &stack, &options).await?;
+        let mut notes = Vec::from_iter(options.snapshots.keys().map(|name| format!("volume {name} has a snapshot from before this update, for `wharfie rollback --with-data`")));
         let command = Command::Deploy { stack, options };
         warnings.extend(plan::warnings_of(&context.state(), &name, command.clone()));
         let answer = context.command(command).await?;
@@ -255,7 +255,6 @@ impl Prepared {
                 super::ingress::certificate_warnings(context, &name, answer.revision).await?,
             );
         }
-        let mut notes = Vec::new();
         if let Reply::Deployed {
             orphans,
             replaced_networks,
@@ -333,7 +332,7 @@ pub(crate) fn user_of(context: &Context, request: &ApiRequest) -> String {
 
 /// `PUT /x/stacks/{name}`
 pub(super) async fn deploy(
-    context: &Context,
+    context: &Arc<Context>,
     mut request: JsonRequest<DeployRequest>,
     name: &str,
 ) -> ApiResult<Json<Accepted>> {
@@ -347,7 +346,7 @@ pub(super) async fn deploy(
 ///
 /// Returns [`EngineError`] if this host cannot run it, an image is missing, or the control plane refuses it.
 pub(crate) async fn deploy_stack(
-    context: &Context,
+    context: &Arc<Context>,
     stack: Stack,
     options: DeployOptions,
     logins: BTreeMap<String, Secret>,
@@ -444,27 +443,4 @@ fn unowned_volumes(state: &State, stack: &Stack, selected: &BTreeSet<String>) ->
             )
         })
         .collect()
-}
-
-/// Fails if a worker has not reported its data since `cluster restore`: new containers would start without that data.
-pub(super) async fn wait_for_restored_workers(context: &Context) -> Result<(), EngineError> {
-    // A worker has to be contacted, and to stop the containers that the backup does not have.
-    const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
-    let is_decided = |state: &State| {
-        let is_recent =
-            (state.restored_at).is_some_and(|at| wall_time().since(at) < REPORT_TIMEOUT);
-        awaited::node(state).is_none_or(|node| !is_recent && node.state() != NodeState::Ready)
-    };
-    let decided = wait_for_state(context, |state| is_decided(state).then_some(()));
-    if let Ok(decided) = tokio::time::timeout(REPORT_TIMEOUT, decided).await {
-        decided?;
-    }
-    let state = context.state();
-    let Some(node) = awaited::node(&state).map(|node| node.name()) else {
-        return Ok(());
-    };
-    Err(EngineError::Conflict(format!(
-        "node {node} has not reported its data since the restore, and may have newer data than the backup: start that node, or remove it with `wharfie node rm --force {node}`. {}",
-        awaited::REJOIN_HINT
-    )))
 }

@@ -117,7 +117,7 @@ fn missing_sources(name: &str, service: &ServiceSpec) -> Vec<Problem> {
                 path,
                 create: false,
                 ..
-            } if !Path::new(path).exists()
+            } if !service.container.is_shared_bind(mount) && !Path::new(path).exists()
                 && !is_docker_socket(path)
                 // Templates are expanded per container.
                 && !is_template(path)

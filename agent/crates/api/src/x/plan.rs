@@ -8,6 +8,7 @@ use wharfie_api_types::x::stack::{DeployRequest, DeploymentSummary, PlanAnswer};
 use wharfie_model::container::PullPolicy;
 use wharfie_model::deployment::Deployment;
 use wharfie_model::image::ImagePin;
+use wharfie_sys::clock::wall_time;
 
 use super::deploy::Prepared;
 use super::image_resolution;
@@ -89,7 +90,8 @@ pub(super) fn without_node(
     node: &str,
 ) -> ApiResult<Json<PlanAnswer>> {
     let state = context.state();
-    let plan = plan::without_node(&state, name, node, state.at).map_err(EngineError::from)?;
+    let plan = plan::without_node(&state, name, node, wall_time().max(state.at))
+        .map_err(EngineError::from)?;
     Ok(Json(PlanAnswer {
         plan,
         ..PlanAnswer::default()
@@ -109,6 +111,7 @@ pub(super) fn deployments(
         cause: row.cause,
         changed: [row.changed.as_slice(), &row.adjusted].concat(),
         outcome: history::outcome(&state, row),
+        restores: row.restores.clone(),
     };
     let rows: Vec<_> = history::deployments(&state, name).map(summary).collect();
     Ok(Json(rows))

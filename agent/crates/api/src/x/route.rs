@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use super::stack_actions::{self, Action};
+use super::volumes::snapshots;
 use super::{
-    build, deploy, former, history, host_paths, images, ingress, jobs, overview, plan, run,
-    volumes, watch,
+    backups, build, deploy, former, history, host_paths, images, ingress, jobs, overview, plan,
+    run, volumes, watch,
 };
 use crate::Context;
 use crate::docker::{container_details, events, prune};
@@ -75,6 +76,13 @@ pub(crate) async fn data(
         E::MoveVolumes => volumes::relocate::run(&context, request).await,
         E::AdoptData => volumes::adopt(&context, request).await,
         E::DiscardData => volumes::discard(&context, request).await,
+        E::InspectRepository => backups::inspect(&context),
+        E::SetRepository => backups::set(&context, request.json().await?).await,
+        E::UnsetRepository => backups::unset(&context).await,
+        E::ListSnapshots => backups::list(&context).await,
+        E::TakeSnapshots => backups::create(&context, request.json().await?).await,
+        E::RestoreSnapshots => snapshots::restore::run(&context, request.json().await?).await.map(Json),
+        E::RollBackData { name } => snapshots::before_update::restore(&context, name, request.json().await?).await.map(Json),
         E::ImageFiles => images::files(&context, &request),
         E::ImageArchive => images::save(context, &request),
         E::TransferImage => images::transfer(context, &request),
@@ -120,6 +128,9 @@ pub(crate) async fn host(
         E::SendVolume { name } => volumes::host_send(&context, request, name).await,
         E::ReceiveVolume { name } => volumes::passes::receive(&context, name, request.take_body()).await,
         E::WriteVolume { name } => volumes::host_write(&context, request, name).await,
+        E::OpenRepository => Ok(Json(snapshots::restic(&context, &request.json().await?).id().await?)),
+        E::TakeSnapshot => snapshots::capture::run(&context, request.json().await?).await.map(Json),
+        E::RestoreSnapshots => Ok(snapshots::fetch::serve(context, request.take_body())),
         E::Shutdown => super::shut_down_host(&context).await,
     }
 }

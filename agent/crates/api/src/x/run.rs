@@ -25,9 +25,10 @@ use wharfie_model::id::NodeId;
 use wharfie_model::service::ServiceSpec;
 use wharfie_model::stack::Stack;
 
-use super::deploy::{Prepared, check_name, user_of, wait_for_restored_workers};
+use super::deploy::{Prepared, check_name, user_of};
 use super::image_resolution::Resolution;
 use super::pull_override::FilePolicies;
+use super::restored_workers::wait_for_restored_workers;
 use super::{host_paths, image_resolution, login};
 use crate::Context;
 use crate::docker::lifecycle::wait_for_state;
@@ -41,7 +42,7 @@ const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// `POST /x/stacks/{name}/run`
 pub(super) async fn run(
-    context: &Context,
+    context: &Arc<Context>,
     mut request: JsonRequest<RunRequest>,
     name: &str,
 ) -> ApiResult<Json<RunCreated>> {
@@ -237,7 +238,7 @@ fn set_aliases(body: &mut RunRequest) {
 /// Deploys the dependencies, like `up -d` with their names. Dependencies that have changed are
 /// replaced.
 async fn deploy_dependencies(
-    context: &Context,
+    context: &Arc<Context>,
     body: &RunRequest,
     mut stack: Stack,
     logins: BTreeMap<String, Secret>,

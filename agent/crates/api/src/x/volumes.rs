@@ -13,7 +13,9 @@ mod hooks;
 mod host;
 mod lease;
 pub(super) mod passes;
+mod quiet;
 pub(super) mod relocate;
+pub(crate) mod snapshots;
 mod transfer;
 mod users;
 
@@ -217,7 +219,26 @@ fn home<'a>(state: &'a State, name: &str) -> Result<&'a NodeId, EngineError> {
     let Some(volume) = state.volumes.get(name) else {
         return Err(EngineError::NoSuchVolume(name.to_owned()));
     };
+    if volume.spec.is_shared() {
+        return reader_of_shared(state, volume);
+    }
     volume.node.as_ref().ok_or_else(|| no_data(volume))
+}
+
+/// Returns a node that can read a shared volume while all of its writers are quiesced.
+fn reader_of_shared<'a>(state: &State, volume: &'a Volume) -> Result<&'a NodeId, EngineError> {
+    let name = &volume.spec.name;
+    let writers = scheduler::backups::writers(state, name);
+    let suits = |id: &&NodeId| {
+        state
+            .nodes
+            .get(*id)
+            .is_some_and(|it| it.status == NodeStatus::Ready)
+            && writers.iter().all(|it| it.node.as_ref() == Some(id))
+    };
+    volume.mounted_on.iter().find(suits).ok_or_else(|| {
+        EngineError::Conflict(format!("volume {name} is shared, and no single node has all of its writers: copy its files on the storage"))
+    })
 }
 
 fn running_users(state: &State, volume: &str, node: &NodeId) -> Vec<Arc<Task>> {
@@ -243,7 +264,7 @@ pub(super) async fn restore(
     name: &str,
 ) -> ApiResult<Empty> {
     volumes::check_name(name)?;
-    super::deploy::wait_for_restored_workers(context).await?;
+    super::restored_workers::wait_for_restored_workers(context).await?;
     let state = context.state();
     let home = state
         .volumes

@@ -1,8 +1,4 @@
-//! Sends the passes of a copy, and decides which files need not be read again.
-//!
-//! A write through mmap(2) changes a file's times only if it hits a clean page. Each early pass
-//! therefore begins with syncfs(2), and trusts only the change times from before that call. On a file
-//! system that is not known to work this way, such as tmpfs, every pass reads every file.
+//! Sends the passes of a copy. A file is read again unless it [has settled](crate::writeback).
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -14,8 +10,6 @@ use std::path::Path;
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
 use nix::sys::stat::{FileStat, SFlag, fstat};
-use nix::sys::statfs::{BTRFS_SUPER_MAGIC, EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, fstatfs};
-use nix::unistd::syncfs;
 
 use super::blocks::{Blocks, Scanner};
 use super::instruction::Instruction;
@@ -23,6 +17,7 @@ use crate::Root;
 use crate::create::Child;
 use crate::pack::{self, ARCHIVE_END, MAX_DEPTH, children, reopen};
 use crate::path::file_type;
+use crate::writeback::Writeback;
 
 const BUFFER_BYTES: usize = 128 << 10;
 
@@ -67,14 +62,11 @@ impl Sender {
     /// Sends what has changed since the previous pass. Programs may change anything meanwhile.
     pub fn pass(&mut self, root: &Root, output: impl Write) -> io::Result<()> {
         let output = &mut BufWriter::with_capacity(BUFFER_BYTES, output);
-        let (top, settled_before) = (top(root)?, pack::settled_before()?);
-        syncfs(&top)?;
-        let is_reliable = [EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, BTRFS_SUPER_MAGIC]
-            .contains(&fstatfs(&top)?.filesystem_type());
-        let device = fstat(&top)?.st_dev;
+        let top = top(root)?;
+        let writeback = Writeback::run(&top)?;
         self.pass += 1;
         each_file(&top, 0, &mut |file, stat| {
-            let is_settled = is_reliable && stat.st_dev == device && stat.st_ctime < settled_before;
+            let is_settled = writeback.has_settled(stat);
             self.send(file, stat, output)?.version = is_settled.then(|| version(stat));
             Ok(())
         })?;

@@ -8,18 +8,21 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use scheduler::assignment::spec_of;
+use scheduler::backups;
 use scheduler::control_plane::{RaftProgress, RaftStatus};
 use scheduler::raft::raft_id;
 use scheduler::reconcile::slot;
 use scheduler::state::State;
 use wharfie_dns::Queries;
 use wharfie_ingress::{DURATION_BOUNDS, ServiceRequests};
+use wharfie_model::backup::{BackupPolicy, BackupStatus, BackupStep};
 use wharfie_model::id::NodeId;
 use wharfie_model::node::{Node, NodeState};
 use wharfie_model::rollout::RolloutPhase;
 use wharfie_model::service::Service;
 use wharfie_model::task::{HealthStatus, Task, TaskState};
 use wharfie_model::time::Timestamp;
+use wharfie_sys::time_format::unix_seconds;
 
 use super::exposition::MetricType::{Counter, Gauge, Histogram};
 use super::exposition::{Labels, PageWriter, TextFormat};
@@ -73,6 +76,7 @@ pub(super) fn write(facts: &Facts<'_>, format: TextFormat) -> String {
         // Only the leader exports these, so that sums over all nodes count each service once.
         if raft.status.is_leader {
             write_cluster(&mut page, &facts.state);
+            write_backups(&mut page, &facts.state);
         }
     }
     page.finish()
@@ -483,6 +487,42 @@ fn write_cluster(page: &mut PageWriter, state: &State) {
         "wharfie_service_rollout_paused",
         "1 if an update has stopped before completion and is waiting for a decision.",
         &|service| usize::from(service.rollout.is_paused()),
+    );
+}
+
+fn write_backups(page: &mut PageWriter, state: &State) {
+    let scheduled = backups::scheduled(state);
+    let mut write = |name, help: &str, value: fn(&BackupPolicy, &BackupStatus) -> u64| {
+        page.metric(Gauge, name, help);
+        for (volume, (policy, status)) in &scheduled {
+            page.sample(&Labels::new([("volume", volume)]), value(policy, status));
+        }
+    };
+    write(
+        "wharfie_backup_last_success_timestamp_seconds",
+        "Time of the data in the latest snapshot, or 0.",
+        |_, status| status.latest.as_ref().map_or(0, |it| unix_seconds(it.at)),
+    );
+    write(
+        "wharfie_backup_last_verified_timestamp_seconds",
+        "Time of the last successful trial restore, or 0.",
+        |_, status| status.verified.as_ref().map_or(0, |it| unix_seconds(it.at)),
+    );
+    write(
+        "wharfie_backup_interval_seconds",
+        "Configured time between two snapshots.",
+        |policy, _| policy.every.as_secs(),
+    );
+    write(
+        "wharfie_backup_failed",
+        "1 if the last snapshot, trial restore or prune has failed.",
+        |_, status| {
+            status
+                .errors
+                .keys()
+                .any(|step| *step != BackupStep::Restore)
+                .into()
+        },
     );
 }
 

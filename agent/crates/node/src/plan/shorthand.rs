@@ -33,6 +33,7 @@ pub fn task(id: &str, desired: DesiredState) -> AssignedTask {
         adopts_volumes: false,
         had_anonymous_volumes: false,
         is_held: false,
+        autonomy: Default::default(),
         depends_on: Vec::new(),
         is_standalone: false,
         replaces: None,

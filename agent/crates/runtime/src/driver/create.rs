@@ -6,6 +6,7 @@ use std::os::fd::{AsFd as _, OwnedFd};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::lease::LeaseFile;
 use crate::oci::Spec;
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, socketpair};
 use wharfie_model::id::{ContainerId, TaskId};
@@ -41,7 +42,17 @@ impl Containers {
         id: &ContainerId,
         task: &TaskId,
     ) -> Result<Created, ContainerError> {
-        self.create_with_env(id, task, Vec::new()).await
+        self.create_with_lease(id, task, None).await
+    }
+
+    /// Like [`Self::create`], for a run that is killed when its lease expires.
+    pub async fn create_with_lease(
+        self: &Arc<Self>,
+        id: &ContainerId,
+        task: &TaskId,
+        lease: Option<LeaseFile>,
+    ) -> Result<Created, ContainerError> {
+        self.create_run(id, task, Vec::new(), lease).await
     }
 
     /// Like [`Self::create`], with additional variables (`NAME=VALUE`) that are never written to disk.
@@ -51,10 +62,20 @@ impl Containers {
         task: &TaskId,
         secret_env: Vec<String>,
     ) -> Result<Created, ContainerError> {
+        self.create_run(id, task, secret_env, None).await
+    }
+
+    async fn create_run(
+        self: &Arc<Self>,
+        id: &ContainerId,
+        task: &TaskId,
+        secret_env: Vec<String>,
+        lease: Option<LeaseFile>,
+    ) -> Result<Created, ContainerError> {
         if !self.creating().insert(id.clone()) {
             return Err(ContainerError::AlreadyRunning { id: id.clone() });
         }
-        let created = self.create_exclusively(id, task, secret_env).await;
+        let created = self.create_exclusively(id, task, secret_env, lease).await;
         self.creating().remove(id);
         created
     }
@@ -64,12 +85,13 @@ impl Containers {
         id: &ContainerId,
         task: &TaskId,
         secret_env: Vec<String>,
+        lease: Option<LeaseFile>,
     ) -> Result<Created, ContainerError> {
         // No further mount begins while the container is starting.
         drop(tokio::time::timeout(UPLOAD_TIMEOUT, self.mount_locks.lock(id)).await);
         let (this, owned_id, owned_task) = (self.clone(), id.clone(), task.clone());
         let (connection, shim, request) =
-            blocking(move || this.spawn_shim(&owned_id, &owned_task, secret_env)).await?;
+            blocking(move || this.spawn_shim(&owned_id, &owned_task, secret_env, lease)).await?;
         let reply = connection.call(&Request::Create(Box::new(request))).await;
         match reply {
             Ok(Reply::Created { pid }) => {
@@ -103,6 +125,7 @@ impl Containers {
         id: &ContainerId,
         task: &TaskId,
         secret_env: Vec<String>,
+        lease: Option<LeaseFile>,
     ) -> Result<(ShimConnection, OwnedFd, CreateRequest), ContainerError> {
         let directory = self.directory(id);
         let exec_directory = self.exec_directory(id);
@@ -131,6 +154,7 @@ impl Containers {
             init_layer: self.root.join(INIT_LAYER),
             durability: self.durability,
             secret_env: SecretEnv(secret_env),
+            lease,
         };
         let (connection, shim) = self.spawn(id).map_err(|error| ContainerError::Shim {
             id: id.clone(),

@@ -12,9 +12,11 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::time::{Duration, Instant};
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::signal::{Signal, kill};
 use nix::sys::socket::MsgFlags;
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
+use wharfie_model::fencing::LEASE_EXPIRED;
 use wharfie_model::run::Exit;
 use wharfie_model::time::Timestamp;
 use wharfie_sys::clock::wall_time;
@@ -40,6 +42,8 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Idle time after which the shim frees the memory it allocated for heavy output.
 const QUIET_PERIOD_MS: u16 = 1000;
+/// The time between two checks of a lease. It is part of the margin that the leader adds.
+const LEASE_CHECK_MS: u16 = 200;
 
 #[derive(Debug)]
 enum Stage {
@@ -66,6 +70,8 @@ pub(super) struct Server {
     next_client: u64,
     execs: Vec<Exec>,
     ended_execs: VecDeque<EndedExec>,
+    lease_checked_at: Instant,
+    has_lost_lease: bool,
 }
 
 /// An event source of the loop.
@@ -92,6 +98,8 @@ impl Server {
             next_client: 1,
             execs: Vec::new(),
             ended_execs: VecDeque::new(),
+            lease_checked_at: Instant::now(),
+            has_lost_lease: false,
         }
     }
 
@@ -120,6 +128,21 @@ impl Server {
                 }
             }
             self.remove_closed_clients();
+            if self.lease_checked_at.elapsed().as_millis() >= LEASE_CHECK_MS.into() {
+                self.enforce_lease();
+            }
+        }
+    }
+
+    /// Kills the container if its lease has expired.
+    fn enforce_lease(&mut self) {
+        self.lease_checked_at = Instant::now();
+        self.has_lost_lease |=
+            (self.request.lease.as_ref()).is_some_and(|it| it.remaining().is_none());
+        if self.has_lost_lease {
+            // The signal comes first, because killing a v1 cgroup waits for a freeze. The next check retries both.
+            let _ = kill(self.container.spawned.pid, Signal::SIGKILL);
+            let _ = self.container.cgroup.kill();
         }
     }
 
@@ -167,7 +190,9 @@ impl Server {
             }
             add(EventSource::Client(*id), client.as_fd(), events);
         }
-        let timeout = if self.container.streams.is_busy() {
+        let timeout = if self.request.lease.is_some() {
+            PollTimeout::from(LEASE_CHECK_MS)
+        } else if self.container.streams.is_busy() {
             PollTimeout::from(QUIET_PERIOD_MS)
         } else {
             PollTimeout::NONE
@@ -234,6 +259,7 @@ impl Server {
     }
 
     fn open_gate(&mut self, client: u64) {
+        self.enforce_lease();
         let opened = nix::unistd::write(&self.container.spawned.progress, b"g");
         match opened {
             Ok(_) => self.stage = Stage::Starting { client },
@@ -485,7 +511,10 @@ impl Server {
             oom_killed,
             started_at,
             finished_at: wall_time(),
-            error,
+            error: self
+                .has_lost_lease
+                .then(|| LEASE_EXPIRED.to_owned())
+                .or(error),
         }
     }
 

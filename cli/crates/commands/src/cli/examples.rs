@@ -209,6 +209,19 @@ const EXAMPLES: &[(&str, &[Example])] = &[
         )],
     ),
     (
+        "repository",
+        &[
+            (
+                "Back up to S3, with the credentials from your environment",
+                "repository set -e AWS_ACCESS_KEY_ID -e AWS_SECRET_ACCESS_KEY s3:s3.example.com/backups",
+            ),
+            (
+                "Back up to another host",
+                "repository set sftp:backup@host.example.com:/srv/backups",
+            ),
+        ],
+    ),
+    (
         "volume",
         &[
             (
@@ -222,6 +235,10 @@ const EXAMPLES: &[(&str, &[Example])] = &[
             (
                 "Move the volume and its containers to node2",
                 "volume move shop_data node2",
+            ),
+            (
+                "Return to the snapshot from two hours ago",
+                "volume restore --at 2h shop_data",
             ),
         ],
     ),

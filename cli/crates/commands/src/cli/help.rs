@@ -52,6 +52,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
             "image",
             "builder",
             "volume",
+            "repository",
             "network",
             "ingress",
             "secret",

@@ -2,6 +2,7 @@
 
 mod backup;
 mod ca;
+mod from_repository;
 mod lock;
 mod update;
 

@@ -52,6 +52,8 @@ enum Command {
     Ps(ps::Args),
     /// Move the containers of a node to other nodes, and place no new ones on it
     Drain(drain::Args),
+    /// Confirm that the host of a node is off, so that containers that must not run twice are replaced
+    Fence { node: String },
     /// Update a node
     Update {
         /// Availability of the node; `drain` also moves its containers to other nodes
@@ -110,6 +112,13 @@ impl Args {
             }
             Command::Ps(args) => args.run(&client).await,
             Command::Drain(args) => args.run(&client).await,
+            Command::Fence { node } => {
+                client
+                    .call(Method::POST, &format!("/x/nodes/{}/fence", escape(&node)))
+                    .await?;
+                output::line(&node);
+                Ok(ExitCode::SUCCESS)
+            }
             Command::Update {
                 availability,
                 role,

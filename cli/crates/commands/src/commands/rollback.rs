@@ -1,6 +1,8 @@
 //! `rollback`: reverts services to the last fully rolled out version before the current one, or
 //! reverts the stack to an earlier deployment.
 
+mod with_data;
+
 use std::process::ExitCode;
 
 use hyper::Method;
@@ -23,6 +25,12 @@ pub(crate) struct Args {
     /// completed deployment]
     #[arg(long, value_name = "DEPLOYMENT")]
     to: Option<u64>,
+    /// Also restore the volumes with `snapshot: before-update`; the stack is stopped meanwhile
+    #[arg(long, conflicts_with = "services")]
+    with_data: bool,
+    /// Do not prompt before data is discarded
+    #[arg(short, long, requires = "with_data")]
+    yes: bool,
     /// Services to revert [default: the whole stack]
     services: Vec<String>,
 }
@@ -31,6 +39,9 @@ impl Args {
     /// Runs the rollback. The node knows what an earlier deployment contained, so the Compose
     /// files only limit which services may change.
     pub(crate) async fn run(self, context: &Context) -> CommandResult {
+        if self.with_data {
+            return with_data::run(context, self.to, self.yes).await;
+        }
         let request = ServicesRequest {
             services: self.services,
             to: self.to,

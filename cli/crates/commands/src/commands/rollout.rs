@@ -175,5 +175,12 @@ fn history_table(rows: &[DeploymentSummary], now: Timestamp) -> String {
             },
         ]);
     }
-    table.render()
+    let restores = rows.iter().flat_map(|row| {
+        row.restores
+            .iter()
+            .map(|note| format!("\nAfter deployment {}, {note}.\n", row.number))
+    });
+    std::iter::once(table.render())
+        .chain(restores.rev())
+        .collect()
 }

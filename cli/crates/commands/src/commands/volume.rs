@@ -1,14 +1,16 @@
 //! `volume`: manages named volumes.
 
 mod data;
+pub(super) mod snapshots;
 
 use std::process::ExitCode;
 
 use clap::Subcommand;
 use hyper::Method;
+use jiff::Timestamp;
 use serde::Serialize;
 use serde_json::Value;
-use wharfie_api_types::docker::volume::{VolumeCreate, VolumeInspect, VolumeList};
+use wharfie_api_types::docker::volume::{VolumeCreate, VolumeInspect, VolumeList, VolumeStatus};
 use wharfie_client::{ApiError, Client, escape, url};
 use wharfie_model::sorted_json;
 use wharfie_output as output;
@@ -75,6 +77,8 @@ enum Command {
     },
     Backup(data::BackupArgs),
     Restore(data::RestoreArgs),
+    Snapshot(snapshots::TakeArgs),
+    Snapshots(snapshots::ListArgs),
     Move(data::MoveArgs),
     Adopt(data::AdoptArgs),
     Discard(data::DiscardArgs),
@@ -95,6 +99,9 @@ const TITLES: [(&str, &str); 1] = [("Name", "VOLUME NAME")];
 #[serde(rename_all = "PascalCase")]
 struct VolumeFields<'a> {
     availability: &'a str,
+    /// Only in a list that has a volume with `backup`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    backup: Option<String>,
     driver: &'a str,
     group: &'a str,
     labels: String,
@@ -106,9 +113,31 @@ struct VolumeFields<'a> {
     status: &'a str,
 }
 
-fn row(volume: &VolumeInspect) -> Value {
+fn backup_age(status: &VolumeStatus) -> String {
+    let at = status
+        .last_backup
+        .as_ref()
+        .and_then(|it| it.parse::<Timestamp>().ok());
+    let age = at.map_or_else(
+        || "Never".to_owned(),
+        |at| format!("{} ago", output::age(at.as_second(), Timestamp::now())),
+    );
+    if status.is_late {
+        format!("{age} (late)")
+    } else {
+        age
+    }
+}
+
+fn row(volume: &VolumeInspect, has_backups: bool) -> Value {
     sorted_json::to_value(&VolumeFields {
         availability: "N/A",
+        backup: has_backups.then(|| {
+            volume
+                .status
+                .as_ref()
+                .map_or_else(|| "-".to_owned(), backup_age)
+        }),
         driver: &volume.driver,
         group: "N/A",
         labels: volume.labels.as_ref().map_or_else(String::new, label_list),
@@ -129,11 +158,14 @@ impl Args {
                 quiet,
                 format,
             } => {
-                let volumes = match context.existing_node().await? {
-                    Some(client) => fetch(&client, &filter).await?,
-                    None => Vec::new(),
+                let list = match context.existing_node().await? {
+                    Some(client) => client.get(&filtered("/volumes", &filter)).await?,
+                    None => VolumeList::default(),
                 };
-                print(&volumes, quiet, &format)?;
+                print(&list.volumes, quiet, &format)?;
+                for warning in list.warnings.iter().flatten() {
+                    output::note(format!("warning: {warning}"));
+                }
                 Ok(ExitCode::SUCCESS)
             }
             Command::Create {
@@ -188,6 +220,8 @@ impl Args {
             }
             Command::Backup(args) => args.run(context).await,
             Command::Restore(args) => args.run(context).await,
+            Command::Snapshot(args) => args.run(context).await,
+            Command::Snapshots(args) => args.run(context).await,
             Command::Move(args) => args.run(context).await,
             Command::Adopt(args) => args.run(context).await,
             Command::Discard(args) => args.run(context).await,
@@ -217,7 +251,13 @@ pub(super) fn print(
         volumes.iter().for_each(|volume| output::line(&volume.name));
         return Ok(());
     }
-    let rows = volumes.iter().map(row).collect();
-    output::result(format.list(&TITLES, &["Driver", "Name"], rows)?);
+    let has_backups = volumes.iter().any(|it| it.status.is_some());
+    let rows = volumes.iter().map(|it| row(it, has_backups)).collect();
+    let columns = Vec::from_iter(
+        ["Driver", "Name"]
+            .into_iter()
+            .chain(has_backups.then_some("Backup")),
+    );
+    output::result(format.list(&TITLES, &columns, rows)?);
     Ok(())
 }

@@ -36,7 +36,9 @@ pub(crate) fn attach(stack: &mut Stack) {
     for service in stack.services.values_mut() {
         let mounts = service.container.mounts.iter();
         let paths = mounts.filter_map(|mount| match &mount.source {
-            MountSource::Bind { path, .. } => Some(path.clone()),
+            MountSource::Bind { path, .. } if !service.container.is_shared_bind(mount) => {
+                Some(path.clone())
+            }
             _ => None,
         });
         let paths: Vec<String> = paths

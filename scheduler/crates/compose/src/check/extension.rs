@@ -5,7 +5,7 @@ use wharfie_syntax::suggest::nearest;
 use crate::checker::{Checker, PathSegment};
 use crate::document::Node;
 use crate::lint::Allowances;
-use crate::resolve::SERVICE_SETTINGS;
+use crate::resolve::{MOUNT_SETTINGS, SERVICE_SETTINGS, VOLUME_SETTINGS};
 
 /// The settings that are valid anywhere.
 const COMMON_SETTINGS: [&str; 1] = ["allow"];
@@ -17,10 +17,13 @@ impl Checker<'_> {
             let title = format!("`x-wharfie` must be a mapping, not {}", node.kind());
             self.problems.error(node.span, title);
         }
-        let known: &[&str] = if self.is_service() {
-            &SERVICE_SETTINGS
-        } else {
-            &COMMON_SETTINGS
+        let known: &[&str] = match self.path.as_slice() {
+            _ if self.is_service() => &SERVICE_SETTINGS,
+            [PathSegment::Key(section), _] if section == "volumes" => &VOLUME_SETTINGS,
+            [_, _, PathSegment::Key(list), PathSegment::Index(_)] if list == "volumes" => {
+                &MOUNT_SETTINGS
+            }
+            _ => &COMMON_SETTINGS,
         };
         for (name, entry) in node.entries().filter(|(name, _)| !known.contains(name)) {
             let title = format!("`x-wharfie` has no setting `{name}`");

@@ -26,6 +26,8 @@ impl Resolver<'_> {
     pub(super) fn container(&mut self, name: &str, node: &Node) -> ContainerSpec {
         ContainerSpec {
             bind_copies: BTreeMap::new(),
+            shared_binds: self.shared_binds(node),
+            on_node_loss: self.on_node_loss(node),
             image: self.image(name, node),
             platform: text(node, "platform"),
             pull_policy: self.pull_policy(node),

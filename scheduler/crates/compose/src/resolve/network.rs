@@ -69,21 +69,15 @@ impl Resolver<'_> {
         let mut volumes = BTreeMap::new();
         for (key, node) in self.section("volumes") {
             let driver = text(node, "driver").unwrap_or_else(|| "local".to_owned());
-            if driver != "local"
-                && let Some(driver_node) = node.get("driver")
-            {
-                let title = format!(
-                    "the volume driver `{driver}` is not supported; `local` is the only one"
-                );
-                self.problems.unsupported(driver_node.span, title);
-            }
             let mut spec = VolumeSpec {
                 name: text(node, "name").unwrap_or_else(|| key.to_owned()),
                 driver,
                 driver_opts: text_map(node, "driver_opts"),
                 labels: text_map(node, "labels"),
                 external: flag(node, "external"),
+                ..VolumeSpec::default()
             };
+            self.volume_settings(node, &mut spec);
             if !spec.external {
                 spec.labels.extend(self.labels("volume", key));
             }

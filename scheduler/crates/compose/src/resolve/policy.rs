@@ -15,13 +15,14 @@ use crate::lint::Allowances;
 use crate::lint::Rule;
 
 /// The keys of `x-wharfie` in a service.
-pub(crate) const SERVICE_SETTINGS: [&str; 14] = [
+pub(crate) const SERVICE_SETTINGS: [&str; 15] = [
     "allow",
     "backup",
     "canary",
     "ingress",
     "max_unavailable",
     "min_healthy",
+    "on_node_loss",
     "start_timeout",
     "progress_deadline",
     "drain_timeout",
@@ -158,7 +159,7 @@ impl Resolver<'_> {
         })
     }
 
-    fn policy_duration(&mut self, settings: &Node, key: &str) -> Option<Duration> {
+    pub(super) fn policy_duration(&mut self, settings: &Node, key: &str) -> Option<Duration> {
         let node = settings.get(key)?;
         let parsed = node.as_str().map(value::parse_duration);
         match parsed {

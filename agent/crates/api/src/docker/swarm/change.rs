@@ -2,6 +2,7 @@
 //! deployment path as `wharfie up`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use http::StatusCode;
 use scheduler::control_plane::command::{ExpectedService, Volumes};
@@ -52,7 +53,7 @@ struct ServiceChange {
 }
 
 /// `POST /services/create`
-pub(super) async fn create(context: &Context, mut request: ApiRequest) -> ApiResult {
+pub(super) async fn create(context: &Arc<Context>, mut request: ApiRequest) -> ApiResult {
     let mut wanted = read(&mut request).await?;
     if wanted.name.is_empty() {
         wanted.name = format!("service_{}", hex::encode(rand::random::<[u8; 4]>()));
@@ -66,7 +67,7 @@ pub(super) async fn create(context: &Context, mut request: ApiRequest) -> ApiRes
     }
     let change = ServiceChange {
         spec: translate::service(&state, &name, &wanted, None)?,
-        volumes: translate::volumes(&state, &name.stack, &wanted)?,
+        volumes: translate::volumes(&state, &name.stack, &wanted),
         logins: logins(&request, &wanted)?,
         expected: ExpectedService::Absent,
         replicas: None,
@@ -87,7 +88,7 @@ pub(super) async fn create(context: &Context, mut request: ApiRequest) -> ApiRes
 }
 
 /// `POST /services/{id}/update?version=&rollback=`
-pub(super) async fn update(context: &Context, mut request: ApiRequest, id: &str) -> ApiResult {
+pub(super) async fn update(context: &Arc<Context>, mut request: ApiRequest, id: &str) -> ApiResult {
     let state = context.state();
     let (name, service) = services::find(&state, id)?;
     let version = request.params.number("version")?;
@@ -120,7 +121,7 @@ pub(super) async fn update(context: &Context, mut request: ApiRequest, id: &str)
         _ => None,
     };
     let change = ServiceChange {
-        volumes: translate::volumes(&state, &name.stack, &wanted)?,
+        volumes: translate::volumes(&state, &name.stack, &wanted),
         name,
         spec,
         logins: logins(&request, &wanted)?,
@@ -249,7 +250,7 @@ fn declares(contents: &BTreeMap<String, ContentSpec>, name: &str) -> bool {
 /// Deploys one service without touching the rest of its stack. Returns the first revision that
 /// contains the change, and any warnings.
 async fn deploy(
-    context: &Context,
+    context: &Arc<Context>,
     state: &State,
     change: ServiceChange,
 ) -> Result<(u64, Vec<String>), EngineError> {

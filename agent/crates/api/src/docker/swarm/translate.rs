@@ -133,28 +133,19 @@ pub(crate) fn service(
 
 /// Returns a service's named volumes, which are created with it. As in Docker, a mount without
 /// other options uses an existing volume as is: the stack does not become its owner.
-///
-/// # Errors
-///
-/// Returns [`EngineError::NotFound`], with Docker's message, for an unsupported volume driver.
 pub(crate) fn volumes(
     state: &State,
     stack: &str,
     wanted: &SwarmService,
-) -> Result<BTreeMap<String, VolumeSpec>, EngineError> {
+) -> BTreeMap<String, VolumeSpec> {
     let mounts = wanted.task_template.container_spec.mounts.iter();
     let named = mounts.filter(|mount| mount.r#type == "volume" && !mount.source.is_empty());
     let mut volumes = BTreeMap::new();
     for mount in named {
         let options = mount.volume_options.clone().unwrap_or_default();
         let driver = options.driver_config.unwrap_or_default();
-        if !matches!(driver.name.as_str(), "" | "local") {
-            return Err(EngineError::NotFound(format!(
-                "error looking up volume plugin {0}: plugin \"{0}\" not found",
-                driver.name
-            )));
-        }
         let known = (state.volumes.get(&mount.source))
+            .filter(|known| driver.name.is_empty() || driver.name == known.spec.driver)
             .filter(|known| driver.options.is_empty() || driver.options == known.spec.driver_opts);
         let spec = match known {
             Some(known) => VolumeSpec {
@@ -163,15 +154,17 @@ pub(crate) fn volumes(
             },
             None => VolumeSpec {
                 name: mount.source.clone(),
-                driver: "local".to_owned(),
+                driver: Some(driver.name)
+                    .filter(|it| !it.is_empty())
+                    .unwrap_or_else(|| "local".into()),
                 driver_opts: driver.options,
                 labels: options.labels,
-                external: false,
+                ..VolumeSpec::default()
             },
         };
         volumes.insert(mount.source.clone(), spec);
     }
-    Ok(volumes)
+    volumes
 }
 
 /// The differences between what a client was shown and what it wants.

@@ -124,10 +124,11 @@ function replaceIfChanged(parent, children) {
 }
 
 /** What the service runs, where it is reached, and where it keeps its data. */
-function details({ image }, { urls = [], ports = [], mounts = [] } = {}) {
+function details({ image }, { urls = [], ports = [], mounts = [], backups = {} } = {}) {
   const entry = (title, items) => (items.length ? [element("dt", {}, title), ...items.map((item) => element("dd", {}, item))] : []);
   const link = (url) => (url.includes("*") ? url : element("a", { href: url, target: "_blank", rel: "noreferrer" }, url));
-  return [...entry("Image", [image]), ...entry("URLs", urls.map(link)), ...entry("Ports", ports), ...entry("Mounts", mounts)];
+  const snapshots = Object.entries(backups).map(([volume, at]) => `${volume}: ${at ? `${age(at)} ago` : "none yet"}`);
+  return [...entry("Image", [image]), ...entry("URLs", urls.map(link)), ...entry("Ports", ports), ...entry("Mounts", mounts), ...entry("Backups", snapshots)];
 }
 
 /** The response of `why`, without the information that the container table already shows. */

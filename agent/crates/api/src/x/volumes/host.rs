@@ -19,9 +19,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
-use tokio::runtime::Handle;
 use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::io::SyncIoBridge;
@@ -29,23 +27,24 @@ use tracing::warn;
 use wharfie_api_types::x::host::ReadRequest;
 use wharfie_archive::pack::{Appends, pack_while_in_use};
 use wharfie_backup::format;
-use wharfie_model::id::ContainerId;
 use wharfie_runtime::files::with_host_directory;
 use wharfie_sys::body::Body;
 use wharfie_sys::clock::wall_time;
 use wharfie_sys::error_chain::ErrorChain;
 use wharfie_sys::tasks;
 
-use super::hooks::{self, DueHooks};
+use super::hooks;
+use super::quiet::Quiet;
 use crate::docker::archive::ChannelWriter;
 use crate::error::{EngineError, bad_request};
+use crate::paused_for_copy::Pause;
 use crate::upload::Upload;
 use crate::{Context, paused_for_copy};
 
 /// Number of chunks buffered for a slow client.
 pub(super) const CHUNK_QUEUE_LEN: usize = 16;
 /// Timeout for a post-backup command. A slower command continues without the client.
-const RESUME_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const RESUME_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A stream of volume data.
 pub(super) type Chunks = BoxStream<'static, std::io::Result<Bytes>>;
@@ -74,7 +73,9 @@ pub(super) async fn read(
     };
     // Run in a separate task, so that `after` still waits for `before` to finish if the client
     // disconnects.
-    let quiet = tasks::spawn(Quiet::begin(context.clone(), request)).await;
+    let begun = Quiet::begin(context.clone(), request.hooks);
+    let quiet =
+        tasks::spawn(async { begun.await?.pause(request.pause, Pause::Visible).await }).await;
     let mut quiet = quiet.map_err(|error| EngineError::internal(&error))??;
     let (chunk_tx, chunk_rx) = mpsc::channel::<io::Result<Bytes>>(CHUNK_QUEUE_LEN);
     let name = name.to_owned();
@@ -136,89 +137,6 @@ pub(super) async fn write(context: &Context, name: &str, data: Body) -> Result<(
         .map_err(|error| bad_request(ErrorChain(&error).to_string()))?;
     staged.replace(unused, wall_time()).await?;
     Ok(())
-}
-
-/// Containers that are quiesced for a copy. They resume on drop.
-struct Quiet {
-    context: Arc<Context>,
-    /// The containers that this copy has paused.
-    paused: Vec<ContainerId>,
-    /// The containers that must stay paused, whoever has paused them.
-    watched: Vec<ContainerId>,
-    hooks: Vec<DueHooks>,
-}
-
-impl Quiet {
-    async fn begin(context: Arc<Context>, request: ReadRequest) -> Result<Self, EngineError> {
-        let mut quiet = Self {
-            context: context.clone(),
-            paused: Vec::new(),
-            watched: Vec::new(),
-            hooks: Vec::new(),
-        };
-        for hooks in request.hooks {
-            let due = DueHooks::begin(&context, hooks).await?;
-            let result = due.run_before(&context).await;
-            quiet.hooks.push(due);
-            result.map_err(EngineError::Conflict)?;
-        }
-        for container in request.pause {
-            // A container that the user paused stays paused.
-            if context.containers.is_paused(&container)? {
-                quiet.watched.push(container);
-                continue;
-            }
-            quiet.paused.push(container.clone());
-            if paused_for_copy::pause(&context, &container).await? {
-                quiet.watched.push(container);
-            }
-        }
-        Ok(quiet)
-    }
-
-    /// Fails if a container has left its pause. The files alone may not show that: a write through
-    /// mmap(2) to a page that is already dirty changes no timestamp.
-    fn check_still_paused(&self) -> io::Result<()> {
-        for container in &self.watched {
-            let is_paused = self.context.containers.is_paused(container);
-            if !is_paused.map_err(io::Error::other)? {
-                return Err(io::Error::other(format!(
-                    "container {:.12} did not stay paused, so the copy may be inconsistent: try again when no update, restart or other backup is in progress",
-                    container.as_str()
-                )));
-            }
-        }
-        Ok(())
-    }
-
-    /// Resumes the containers in a task that outlives the client. Returns `None` if there is
-    /// nothing to resume. The task returns the first command failure.
-    fn end(&mut self) -> Option<JoinHandle<Option<String>>> {
-        let (paused, hooks) = (
-            std::mem::take(&mut self.paused),
-            std::mem::take(&mut self.hooks),
-        );
-        if paused.is_empty() && hooks.is_empty() || Handle::try_current().is_err() {
-            return None;
-        }
-        let context = self.context.clone();
-        Some(tasks::spawn(async move {
-            for container in paused {
-                paused_for_copy::resume(&context, &container).await;
-            }
-            let mut failure = None;
-            for hooks in hooks {
-                failure = failure.or(hooks.run_after(&context).await.err());
-            }
-            failure
-        }))
-    }
-}
-
-impl Drop for Quiet {
-    fn drop(&mut self) {
-        drop(self.end());
-    }
 }
 
 /// Resumes the containers that were quiesced for a copy when the previous process died.

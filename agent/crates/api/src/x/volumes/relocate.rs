@@ -32,7 +32,7 @@ use crate::endpoint::body::Empty;
 use crate::error::EngineError;
 use crate::response::ApiResult;
 use crate::typed::JsonRequest;
-use crate::x::deploy::wait_for_restored_workers;
+use crate::x::restored_workers::wait_for_restored_workers;
 
 /// The limit for passes while the containers run.
 const MAX_EARLY_PASSES: usize = 8;

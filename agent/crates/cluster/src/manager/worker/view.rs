@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use scheduler::state::{State, Table};
 use wharfie_model::assignment::{AssignedNetwork, AssignedTask, Assignment};
+use wharfie_model::fencing::Autonomy;
 use wharfie_model::id::{ServiceId, TaskId};
 use wharfie_model::lease::Leases;
 use wharfie_model::network::{Attachment, ChildKind, Network, NetworkDriver, NetworkSpec};
@@ -76,6 +77,8 @@ fn build(node: &Arc<Node>, assignment: &Assignment, statuses: &Statuses) -> Stat
             candidates: [].into(),
             also_on: BTreeSet::new(),
             unwritten_on: BTreeSet::new(),
+            mounted_on: BTreeSet::new(),
+            backups: None,
             is_global_only: false,
             is_anonymous: false,
             is_created: false,
@@ -201,6 +204,7 @@ fn task(assigned: &AssignedTask, node: &Node, status: Option<TaskStatus>) -> Tas
         failures: assigned.failures,
         restarts: assigned.restarts,
         failed_nodes: 0,
+        autonomy: Autonomy::Full,
         stopped_as_unhealthy: None,
         resources: assigned.resources.clone(),
         start_after: assigned.start_after,

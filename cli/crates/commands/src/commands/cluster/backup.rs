@@ -7,6 +7,7 @@ use wharfie_api_types::x::cluster::Restored;
 use wharfie_client::url;
 use wharfie_output as output;
 
+use super::from_repository;
 use crate::backup::{self, EncryptionArgs, PassphraseArgs, RunningBefore};
 use crate::commands::{CommandResult, join, volume};
 use crate::deploy;
@@ -59,13 +60,22 @@ pub(super) struct RestoreArgs {
     /// Address to listen on for other nodes [default: 0.0.0.0:2377]
     #[arg(long, value_name = "ADDRESS")]
     listen_addr: Option<String>,
+    #[command(flatten)]
+    repository: from_repository::Args,
     /// File to read, or `-` for standard input
-    file: PathBuf,
+    #[arg(required_unless_present = "repository", conflicts_with_all = ["repository", "env", "at", "without_workers"])]
+    file: Option<PathBuf>,
 }
 
 impl RestoreArgs {
     pub(super) async fn run(self, context: &Context) -> CommandResult {
-        let input = backup::open(&self.file, self.passphrase)?;
+        let (input, access) = match &self.file {
+            Some(file) => (backup::open(file, self.passphrase)?, None),
+            None => {
+                let access = self.repository.access(&self.passphrase)?;
+                (self.repository.download(&access).await?, Some(access))
+            }
+        };
         if self.verify {
             let manifest = wharfie_backup::verify(input)?;
             output::line(format!(
@@ -87,11 +97,19 @@ impl RestoreArgs {
             .collect();
         let path = url("/x/cluster/restore", &query);
         let body = backup::body_of(input)?;
-        let restored: Restored = deploy::cancellable(client.upload_json(&path, body)).await?;
+        let mut restored: Restored = deploy::cancellable(client.upload_json(&path, body)).await?;
         join::wait_for_restart(&client).await?;
         output::line("This host now replaces the host that created the backup.");
         print_list("Stacks", &restored.stacks);
         print_list("Volumes", &restored.volumes);
+        let finished = match access {
+            Some(access) => {
+                self.repository
+                    .finish(&client, &access, &mut restored)
+                    .await
+            }
+            None => Ok(()),
+        };
         if !restored.worker_volumes.is_empty() {
             let volumes = restored.worker_volumes.iter();
             let volumes: Vec<String> = volumes
@@ -135,7 +153,7 @@ impl RestoreArgs {
             ));
         }
         volume::warn_about_lost_data(&restored.lost);
-        Ok(ExitCode::SUCCESS)
+        finished.map(|()| ExitCode::SUCCESS)
     }
 }
 

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use hyper::Method;
 use scheduler::control_plane::command::{ClusterUpdate, IngressNodes};
 use wharfie_client::Client;
-use wharfie_model::cluster::{MAX_HEARTBEAT_MILLIS, MIN_HEARTBEAT_MILLIS};
+use wharfie_model::cluster::{MAX_HEARTBEAT_MILLIS, MIN_HEARTBEAT_MILLIS, Secret};
 use wharfie_model::node::NodeLabel;
 use wharfie_output as output;
 use wharfie_syntax::value::parse_duration;
@@ -38,6 +38,10 @@ pub(super) struct Args {
     /// all
     #[arg(long, value_name = "KEY=VALUE|all", value_parser = ingress_nodes)]
     ingress_nodes: Option<IngressNodes>,
+    /// Shell command that must power off or evict a lost node before its writers are replaced; an
+    /// empty string removes it
+    #[arg(long, value_name = "COMMAND")]
+    fence_command: Option<String>,
     #[arg(long, hide = true)]
     task_history_limit: Option<String>,
     #[arg(long, hide = true)]
@@ -57,6 +61,7 @@ impl Args {
             snapshot_interval: self.snapshot_interval,
             encrypts_networks: self.encrypt_networks,
             ingress_nodes: self.ingress_nodes,
+            fence_command: self.fence_command.map(Secret::new),
             ..ClusterUpdate::default()
         };
         if update == ClusterUpdate::default() && self.autolock.is_none() {

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use hyper::Method;
 use wharfie_api_types::docker::volume::VolumeInspect;
+use wharfie_api_types::x::snapshot::RestoreRequest;
 use wharfie_api_types::x::volume::{AdoptRequest, DiscardRequest, MoveRequest};
 use wharfie_client::{ApiError, escape, url};
 use wharfie_model::data::Data;
@@ -13,6 +14,7 @@ use wharfie_output as output;
 use crate::backup::{self, EncryptionArgs, PassphraseArgs, RunningBefore};
 use crate::commands::CommandResult;
 use crate::deploy;
+use crate::error::CliError;
 use crate::project::Context;
 use crate::volume_move::VolumeMover;
 
@@ -50,20 +52,48 @@ impl BackupArgs {
     }
 }
 
-/// Replace a volume's data with a backup; containers that use it are stopped during the restore
+/// Replace a volume's data with a backup or a snapshot; containers that use it are stopped meanwhile
 #[derive(Debug, clap::Args)]
 pub(super) struct RestoreArgs {
     #[command(flatten)]
     passphrase: PassphraseArgs,
+    /// Restore from the backup repository: `latest`, a snapshot ID, an RFC 3339 time, or an age such as `2h`
+    #[arg(long, value_name = "TIME", conflicts_with = "passphrase_file")]
+    at: Option<String>,
+    /// Restore the snapshot into this volume instead
+    #[arg(long, value_name = "VOLUME", requires = "at")]
+    into: Option<String>,
+    /// Confirm that the volume's host is off, and restore the snapshot on another node
+    #[arg(long, requires = "at", conflicts_with = "into")]
+    fence: bool,
+    /// Do not prompt before a snapshot replaces data
+    #[arg(short, long, requires = "at")]
+    yes: bool,
     /// Volume to restore; created if it does not exist
     volume: String,
-    /// Tar archive to read, optionally compressed, or `-` for standard input
-    file: PathBuf,
+    /// Tar archive to read, optionally compressed, or `-` for standard input. With --at: more volumes
+    #[arg(required_unless_present = "at")]
+    file: Vec<PathBuf>,
 }
 
 impl RestoreArgs {
     pub(super) async fn run(self, context: &Context) -> CommandResult {
-        let input = backup::open(&self.file, self.passphrase)?;
+        if self.at.is_some() {
+            let others = self.file.iter().map(|it| it.display().to_string());
+            let volumes = std::iter::once(self.volume).chain(others).collect();
+            let request = RestoreRequest {
+                volumes,
+                at: self.at,
+                into: self.into,
+                fence: self.fence,
+                ..RestoreRequest::default()
+            };
+            return super::snapshots::restore(&context.client().await?, request, self.yes).await;
+        }
+        let [file] = self.file.as_slice() else {
+            return Err(CliError::new("specify one volume and one file"));
+        };
+        let input = backup::open(file, self.passphrase)?;
         let client = context.node().await?;
         let (path, body) = (archive_path(&self.volume), backup::body_of(input)?);
         let running = RunningBefore::list(&client, std::slice::from_ref(&self.volume)).await?;

@@ -261,7 +261,7 @@ fn a_mount_has_the_options_of_its_volume() {
     );
     for definition in [wanted, shown] {
         let definition: SwarmService = serde_json::from_value(definition).unwrap();
-        let volumes = volumes(&state(), "shop", &definition).unwrap();
+        let volumes = volumes(&state(), "shop", &definition);
         assert_eq!(volumes["disk"].driver_opts["type"], "tmpfs");
     }
 }

@@ -1,0 +1,161 @@
+//! `/x/repository` and `/x/snapshots`: the backup repository and its content.
+//!
+//! The leader's [`schedule`] runs [`jobs`], which use [snapshots](super::volumes::snapshots).
+
+mod jobs;
+pub(crate) mod schedule;
+
+use std::sync::Arc;
+
+use futures::future::try_join_all;
+use scheduler::backups;
+use scheduler::control_plane::Command;
+use wharfie_api_types::x::snapshot::RepositoryView;
+use wharfie_cluster::identity::new_secret;
+use wharfie_model::backup::{BackupStatus, Repository, RepositoryAccess, Snapshot};
+use wharfie_model::node::{Node, NodeState};
+use wharfie_sys::clock::wall_time;
+use wharfie_sys::time_format::rfc3339_seconds;
+
+use self::jobs::Job;
+use super::volumes::snapshots::{refusal, repository, restic, take};
+use crate::endpoint::body::{Empty, Json};
+use crate::error::{EngineError, bad_request};
+use crate::response::ApiResult;
+use crate::{Context, proxy};
+
+/// `GET /x/repository`
+pub(super) fn inspect(context: &Context) -> ApiResult<Json<RepositoryView>> {
+    let state = context.state();
+    let repository = repository(&state)?;
+    Ok(Json(RepositoryView {
+        id: repository.id.clone(),
+        location: repository.access.public_location(),
+        environment: repository.access.environment.keys().cloned().collect(),
+        state_saved_at: repository
+            .status
+            .latest
+            .as_ref()
+            .map(|it| rfc3339_seconds(it.at)),
+        warnings: backups::warnings(&state, wall_time()),
+    }))
+}
+
+/// `PUT /x/repository`
+pub(super) async fn set(context: &Context, given: RepositoryAccess) -> ApiResult<Empty> {
+    let location = given.location.reveal();
+    let directory = location
+        .strip_prefix("local:")
+        .or((location.starts_with('/') || !location.contains(':')).then_some(location));
+    if directory
+        .map(std::path::Path::new)
+        .is_some_and(|it| it.is_relative() || it.starts_with(&context.data_root))
+    {
+        return Err(bad_request(
+            "a repository's directory must be an absolute path outside of the data root",
+        ));
+    }
+    let (state, owner) = (context.state(), restic(context, &given));
+    let id = owner.open_or_create().await?;
+    let known = state.repository.as_ref().filter(|it| it.id == id);
+    let known = known.map(|it| RepositoryAccess {
+        password: it.access.password.clone(),
+        key: it.access.key.clone(),
+        ..given.clone()
+    });
+    let access = match known {
+        Some(access) if restic(context, &access).id().await.is_ok() => access,
+        _ => owner.add_key(new_secret()).await?,
+    };
+    let mut checks = Vec::new();
+    for node in state
+        .nodes
+        .values()
+        .filter(|it| it.state() == NodeState::Ready && it.description.supports_failover)
+    {
+        checks.push(check_on(context, node, &access, &id));
+    }
+    try_join_all(checks).await?;
+    let repository = Repository {
+        id,
+        access,
+        passphrase: given.password,
+        status: BackupStatus::new(wall_time()),
+    };
+    context
+        .command(Command::SetRepository {
+            repository: Some(Box::new(repository)),
+        })
+        .await?;
+    Ok(Empty)
+}
+
+/// A directory that only one host has would be lost with that host.
+async fn check_on(
+    context: &Context,
+    node: &Node,
+    access: &RepositoryAccess,
+    id: &str,
+) -> Result<(), EngineError> {
+    let Some(target) = proxy::node_target(context, &context.state(), &node.id) else {
+        return Ok(());
+    };
+    let problem =
+        match proxy::post_job::<String>(context, &target, "/x/host/repository", access).await {
+            Ok(found) if found == id => return Ok(()),
+            Ok(_) => "it has another repository at that location".to_owned(),
+            Err(error) => error.to_string(),
+        };
+    let hint = "Every node needs restic, and access to the repository. A directory must be on storage that all nodes mount.";
+    Err(refusal(
+        format!("node {} cannot open the repository: {problem}", node.name()),
+        hint,
+    ))
+}
+
+/// `DELETE /x/repository`
+pub(super) async fn unset(context: &Context) -> ApiResult<Empty> {
+    repository(&context.state())?;
+    context
+        .command(Command::SetRepository { repository: None })
+        .await?;
+    Ok(Empty)
+}
+
+/// `GET /x/snapshots`
+pub(super) async fn list(context: &Context) -> ApiResult<Json<Vec<Snapshot>>> {
+    Ok(Json(
+        restic(context, &repository(&context.state())?.access)
+            .snapshots()
+            .await?,
+    ))
+}
+
+/// `POST /x/snapshots`
+pub(super) async fn create(
+    context: &Arc<Context>,
+    mut volumes: Vec<String>,
+) -> ApiResult<Json<Vec<Snapshot>>> {
+    let state = context.state();
+    let cluster = volumes.is_empty().then_some(Job::SaveState);
+    if cluster.is_some() {
+        let all = state
+            .volumes
+            .values()
+            .filter(|it| it.spec.backup.is_some() && it.node.is_some());
+        volumes.extend(all.map(|it| it.spec.name.clone()));
+    }
+    volumes
+        .iter()
+        .try_for_each(|name| take::node(&state, name).map(drop))?;
+    let mut taken = Vec::new();
+    for job in Vec::from_iter(
+        backups::groups(&state, &volumes)
+            .into_iter()
+            .map(Job::Snapshot)
+            .chain(cluster),
+    ) {
+        taken.extend(job.run(context).await?);
+    }
+    Ok(Json(taken))
+}

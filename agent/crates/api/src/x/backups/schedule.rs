@@ -1,0 +1,228 @@
+//! Runs the [jobs](Job) that are due, while this node is the leader.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use scheduler::backups::{self, failover};
+use scheduler::reconcile::data::awaited;
+use scheduler::state::State;
+use tokio::time::{Instant, sleep};
+use wharfie_model::backup::{BackupPolicy, Repository};
+use wharfie_sys::clock::wall_time;
+
+use super::jobs::Job;
+use crate::Context;
+use crate::x::volumes::snapshots::store;
+
+const TICK: Duration = Duration::from_millis(500);
+/// The delay after a failure doubles from the first value to the second.
+const BACKOFF: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(300)];
+/// A service is down while its restore fails.
+const MAX_FAILOVER_BACKOFF: Duration = Duration::from_secs(20);
+/// Changes within this time share a backup of the cluster's state.
+const MIN_STATE_INTERVAL: Duration = Duration::from_secs(5);
+const MAX_PRUNE_INTERVAL: Duration = Duration::from_hours(1);
+const SNAPSHOTS_PER_PRUNE: u32 = 6;
+/// A prune locks the repository. It holds back new jobs for at most this long while others finish.
+const PRUNE_PATIENCE: Duration = Duration::from_secs(60);
+
+/// Runs for the lifetime of the node.
+pub async fn run_snapshots(context: Arc<Context>) {
+    let as_leader = async {
+        let mut states = context.watch();
+        while states
+            .wait_for(|state| state.repository.is_some())
+            .await
+            .is_ok()
+        {
+            lead(&context).await;
+            sleep(TICK).await;
+        }
+    };
+    tokio::select! {
+        () = as_leader => {}
+        () = store::clean_up(&context) => {}
+    }
+}
+
+/// Returns, and cancels its jobs, when the leader or the repository changes.
+async fn lead(context: &Arc<Context>) {
+    let access = context
+        .state()
+        .repository
+        .as_ref()
+        .map(|it| it.access.clone());
+    let mut schedule = Schedule {
+        running: BTreeSet::new(),
+        delays: BTreeMap::new(),
+        pruned_at: Instant::now(),
+        saved: None,
+    };
+    let mut jobs = FuturesUnordered::new();
+    loop {
+        let (state, is_leader) = (
+            context.state(),
+            context.manager.raft_status().borrow().is_leader,
+        );
+        let Some(repository) = state
+            .repository
+            .as_ref()
+            .filter(|it| is_leader && Some(&it.access) == access.as_ref())
+        else {
+            return;
+        };
+        for job in schedule.start(&state, repository) {
+            jobs.push(async move { (job.run(context).await, job) });
+        }
+        tokio::select! {
+            Some((result, job)) = jobs.next() => {
+                if let Err(error) = &result {
+                    tracing::warn!(%error, ?job, "a backup job has failed");
+                }
+                schedule.finish(job, result.is_ok());
+            }
+            () = sleep(TICK) => {}
+        }
+    }
+}
+
+struct Schedule {
+    running: BTreeSet<Job>,
+    /// When a job last ended, and how long it must wait from then.
+    delays: BTreeMap<Job, (Instant, Duration)>,
+    pruned_at: Instant,
+    /// The [`digest`] of the state in the repository.
+    saved: Option<u64>,
+}
+
+impl Schedule {
+    /// Returns the jobs to start now.
+    fn start(&mut self, state: &State, repository: &Repository) -> Vec<Job> {
+        let (now, digest) = (wall_time(), Some(digest(state)));
+        let mut due = Vec::from_iter(failover::due(state).into_iter().map(Job::Failover));
+        if self.wants_prune(state) {
+            due.extend((due.is_empty() && self.running.is_empty()).then_some(Job::Prune));
+        } else if !self.running.contains(&Job::Prune) {
+            due.extend(
+                backups::due_snapshots(state, now)
+                    .into_iter()
+                    .map(Job::Snapshot),
+            );
+            let is_old =
+                repository.status.latest.as_ref().is_none_or(|it| {
+                    backups::has_passed(BackupPolicy::default().every, it.at, now)
+                });
+            // An empty host that is given the repository must not hide the cluster that was there.
+            let is_worth_it = !state.stacks.is_empty() && awaited::node(state).is_none();
+            due.extend((is_worth_it && (is_old || self.saved != digest)).then_some(Job::SaveState));
+            if !self.running.iter().any(|it| matches!(it, Job::Verify(_))) {
+                due.extend(
+                    backups::due_verifications(state, now)
+                        .into_iter()
+                        .map(Job::Verify)
+                        .find(|it| self.may_start(it)),
+                );
+            }
+        }
+        due.retain(|job| self.may_start(job));
+        if due.contains(&Job::SaveState) {
+            self.saved = digest;
+        }
+        self.running.extend(due.iter().cloned());
+        due
+    }
+
+    fn may_start(&self, job: &Job) -> bool {
+        !self.running.contains(job)
+            && self
+                .delays
+                .get(job)
+                .is_none_or(|(since, delay)| since.elapsed() >= *delay)
+    }
+
+    fn wants_prune(&mut self, state: &State) -> bool {
+        let intervals = backups::scheduled(state)
+            .into_values()
+            .map(|(policy, _)| policy.every.saturating_mul(SNAPSHOTS_PER_PRUNE));
+        let interval = intervals.fold(MAX_PRUNE_INTERVAL, Duration::min);
+        if self.pruned_at.elapsed() > interval + PRUNE_PATIENCE {
+            self.pruned_at = Instant::now();
+        }
+        self.pruned_at.elapsed() >= interval
+            && self.may_start(&Job::Prune)
+            && failover::due(state).is_empty()
+    }
+
+    fn finish(&mut self, job: Job, has_succeeded: bool) {
+        self.running.remove(&job);
+        let backoff = self
+            .delays
+            .get(&job)
+            .map_or(Duration::ZERO, |(_, delay)| *delay * 2)
+            .clamp(BACKOFF[0], BACKOFF[1]);
+        let delay = match (&job, has_succeeded) {
+            (Job::SaveState, true) => MIN_STATE_INTERVAL,
+            (_, true) => TICK,
+            (Job::Failover(_), false) => backoff.min(MAX_FAILOVER_BACKOFF),
+            (_, false) => backoff,
+        };
+        if job == Job::Prune {
+            self.pruned_at = Instant::now();
+        } else if job == Job::SaveState && !has_succeeded {
+            self.saved = None;
+        }
+        self.delays
+            .retain(|_, (since, _)| since.elapsed() < MAX_PRUNE_INTERVAL);
+        self.delays.insert(job, (Instant::now(), delay));
+    }
+}
+
+/// Digests what a restore needs, and leaves out what changes on its own.
+fn digest(state: &State) -> u64 {
+    let hasher = &mut DefaultHasher::new();
+    for it in state.services.values() {
+        (
+            &it.id,
+            it.version,
+            &it.stopped_slots,
+            it.removal.is_some(),
+            it.rollout.is_finished(),
+        )
+            .hash(hasher);
+    }
+    for it in state.volumes.values() {
+        let status = it.backup_status();
+        (
+            &it.spec.name,
+            &it.node,
+            it.is_created,
+            status.series.as_nanos(),
+            status.latest.is_some(),
+        )
+            .hash(hasher);
+    }
+    for it in state.nodes.values() {
+        (
+            &it.id,
+            it.role as u8,
+            it.availability as u8,
+            &it.labels,
+            &it.public_key,
+        )
+            .hash(hasher);
+    }
+    let names = state
+        .deployments
+        .keys()
+        .chain(state.secrets.keys())
+        .chain(state.configs.keys())
+        .chain(state.data.keys());
+    Vec::from_iter(names).hash(hasher);
+    Vec::from_iter(state.networks.keys()).hash(hasher);
+    serde_json::to_vec(&state.cluster).ok().hash(hasher);
+    hasher.finish()
+}

@@ -1,0 +1,77 @@
+//! Snapshots: copies of volumes at one point in time, in the backup repository or on their own node.
+//!
+//! | module | runs on | what it does |
+//! |---|---|---|
+//! | [`capture`] | the volume's node | takes a snapshot |
+//! | [`store`] | the volume's node | names and deletes its local copies |
+//! | [`fetch`] | the node that gets the data | downloads and installs a snapshot |
+//! | [`take`], [`restore`] | a manager | direct those nodes |
+//! | [`before_update`] | a manager | does the same for updates and rollbacks |
+
+pub(crate) mod before_update;
+pub(in crate::x) mod capture;
+pub(in crate::x) mod fetch;
+pub(in crate::x) mod restore;
+pub(in crate::x) mod store;
+pub(in crate::x) mod take;
+
+use std::sync::Arc;
+
+use http::StatusCode;
+use scheduler::state::State;
+use wharfie_backup::restic::{Restic, ResticError};
+use wharfie_model::backup::{Repository, RepositoryAccess};
+use wharfie_model::id::NodeId;
+
+use crate::Context;
+use crate::error::EngineError;
+
+/// The directory in the data root: see [`store`].
+const DIRECTORY: &str = "snapshots";
+
+pub(in crate::x) fn repository(state: &State) -> Result<Arc<Repository>, EngineError> {
+    (state.repository.clone()).ok_or_else(|| {
+        refusal(
+            "there is no backup repository".into(),
+            "Set one with `wharfie repository set LOCATION`.",
+        )
+    })
+}
+
+pub(in crate::x) fn restic(context: &Context, access: &RepositoryAccess) -> Restic {
+    Restic::new(
+        access.clone(),
+        Some(context.data_root.join(DIRECTORY).join("cache")),
+    )
+}
+
+pub(in crate::x) fn refusal(message: String, hint: &str) -> EngineError {
+    EngineError::Hinted {
+        status: StatusCode::CONFLICT,
+        message,
+        hint: Some(hint.to_owned()),
+    }
+}
+
+fn node_name(state: &State, id: &NodeId) -> String {
+    state
+        .nodes
+        .get(id)
+        .map_or(id.as_str(), |node| node.name())
+        .to_owned()
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
+fn internal(error: impl std::error::Error + 'static) -> EngineError {
+    EngineError::internal(&error)
+}
+
+impl From<ResticError> for EngineError {
+    fn from(error: ResticError) -> Self {
+        Self::Hinted {
+            status: StatusCode::BAD_GATEWAY,
+            message: error.to_string(),
+            hint: None,
+        }
+    }
+}

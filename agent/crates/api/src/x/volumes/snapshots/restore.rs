@@ -1,0 +1,223 @@
+//! Restores volumes from the backup repository: in place, into another volume, or on another node.
+//!
+//! Everything is downloaded before anything changes. See [`failover`] for the data of a lost node.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use scheduler::backups::{self, failover};
+use scheduler::control_plane::Command;
+use scheduler::control_plane::command::BackupEvent;
+use scheduler::state::State;
+use wharfie_api_types::x::snapshot::{RestoreRequest, RestoredVolume, Source};
+use wharfie_backup::restic::select;
+use wharfie_model::backup::Snapshot;
+use wharfie_model::id::NodeId;
+use wharfie_sys::clock::wall_time;
+use wharfie_sys::time_format::rfc3339_seconds;
+
+use super::super::check_single_copy;
+use super::fetch::Fetched;
+use super::{node_name, refusal, repository, restic};
+use crate::Context;
+use crate::docker::volumes::check_name;
+use crate::error::{EngineError, bad_request};
+use crate::x::restored_workers::wait_for_restored_workers;
+
+/// `POST /x/snapshots/restore`
+pub(in crate::x) async fn run(
+    context: &Arc<Context>,
+    request: RestoreRequest,
+) -> Result<Vec<RestoredVolume>, EngineError> {
+    let sources = sources(&request)?;
+    wait_for_restored_workers(context).await?;
+    let repository = repository(&context.state())?;
+    let snapshots = restic(context, &repository.access).snapshots().await?;
+    let (state, targets) = (context.state(), Vec::from_iter(sources.keys().cloned()));
+    let (mut plan, mut downloads) = (Vec::new(), BTreeMap::<NodeId, Vec<_>>::new());
+    for (volume, name) in sources {
+        let snapshot = choose(&state, &snapshots, &name, request.at.as_deref())?;
+        let (node, overwrites) = place(&state, &context.node, &volume, &targets, &request)?;
+        let others = snapshot
+            .contents
+            .keys()
+            .filter(|it| request.into.is_none() && !targets.contains(it));
+        plan.push(RestoredVolume {
+            volume: volume.clone(),
+            node: node_name(&state, &node),
+            snapshot: Some(snapshot.id.clone()),
+            at: snapshot.at,
+            overwrites,
+            left_out: others.cloned().collect(),
+        });
+        let source = Source::Repository {
+            access: repository.access.clone(),
+            snapshot: snapshot.id.clone(),
+            name,
+        };
+        downloads.entry(node).or_default().push((volume, source));
+    }
+    if request.preview {
+        return Ok(plan);
+    }
+    let (overwritten, unavailable): (Vec<_>, Vec<_>) = targets
+        .into_iter()
+        .partition(|name| plan.iter().any(|it| it.volume == *name && it.overwrites));
+    if request.fence {
+        let homes = BTreeSet::from_iter(
+            unavailable
+                .iter()
+                .filter_map(|name| state.volumes.get(name)?.node.clone()),
+        );
+        for node in homes {
+            context
+                .command(Command::FenceNode {
+                    node: node.to_string(),
+                })
+                .await?;
+        }
+    }
+    let mut fetched = Vec::new();
+    for (node, sources) in downloads {
+        fetched.push(Fetched::on(context, &node, sources).await?);
+    }
+    context
+        .command(Command::SetVolumesAside {
+            volumes: unavailable,
+        })
+        .await?;
+    context.manager.read_index().await?;
+    for fetched in fetched {
+        fetched.install(context, &overwritten).await?;
+    }
+    for restored in &plan {
+        let contents = backups::series(&state, std::slice::from_ref(&restored.volume));
+        let event = BackupEvent::Restored(note(&state, restored));
+        context
+            .command(Command::RecordBackup {
+                repository: repository.id.clone(),
+                contents,
+                event,
+            })
+            .await?;
+    }
+    Ok(plan)
+}
+
+/// Returns the name in the repository for each volume that gets data.
+fn sources(request: &RestoreRequest) -> Result<BTreeMap<String, String>, EngineError> {
+    request
+        .volumes
+        .iter()
+        .chain(&request.into)
+        .try_for_each(|name| check_name(name))?;
+    match (request.volumes.as_slice(), &request.into) {
+        ([], _) => Err(bad_request("no volume was specified")),
+        (all, None) => Ok(all
+            .iter()
+            .map(|name| (name.clone(), name.clone()))
+            .collect()),
+        ([name], Some(into)) => Ok([(into.clone(), name.clone())].into()),
+        (_, Some(_)) => Err(bad_request("only one volume can be restored into another")),
+    }
+}
+
+fn choose<'a>(
+    state: &State,
+    snapshots: &'a [Snapshot],
+    name: &str,
+    at: Option<&str>,
+) -> Result<&'a Snapshot, EngineError> {
+    let status = state.volumes.get(name).map(|it| it.backup_status());
+    let mut candidates = status
+        .iter()
+        .flat_map(|it| [Some(it.series), it.inherited])
+        .flatten();
+    let series = candidates.find(|series| {
+        snapshots
+            .iter()
+            .any(|it| it.contents.get(name) == Some(series))
+    });
+    if at.is_none() && series.is_none() {
+        return Err(EngineError::NotFound(format!(
+            "the repository has no snapshot of the data of volume {name}"
+        )));
+    }
+    select(snapshots, name, series, at.unwrap_or("latest"), wall_time())
+        .map_err(|text| refusal(text, "List the snapshots with `wharfie volume snapshots`."))
+}
+
+/// Returns the node that gets a volume's data, and whether that replaces data there.
+fn place(
+    state: &State,
+    own: &NodeId,
+    name: &str,
+    all: &[String],
+    request: &RestoreRequest,
+) -> Result<(NodeId, bool), EngineError> {
+    check_single_copy(state, name)?;
+    let volume = state.volumes.get(name);
+    if volume.is_some_and(|it| !it.spec.is_plain()) {
+        return Err(refusal(
+            format!(
+                "volume {name} has a `driver` or `driver_opts`, so its data cannot be replaced"
+            ),
+            "Restore it with `--into NAME`, and copy the files.",
+        ));
+    }
+    if let Some(node) = volume
+        .filter(|it| !failover::is_unavailable(state, it))
+        .and_then(|it| it.node.as_ref())
+    {
+        if request.fence || !request.overwrite && !request.preview {
+            return Err(refusal(
+                format!(
+                    "volume {name} is available on node {}",
+                    node_name(state, node)
+                ),
+                "To replace its data anyway, restore it without `--fence`.",
+            ));
+        }
+        return Ok((node.clone(), true));
+    }
+    let group = failover::group(state, name);
+    let is_on_node = |name: &String| state.volumes.get(name).is_some_and(|it| it.node.is_some());
+    if let Some(other) = group.iter().find(|it| !all.contains(it) && is_on_node(it)) {
+        let hint = "Restore both together. If it has no snapshot, remove its node with `wharfie node rm --force`, and run `wharfie volume discard`.";
+        return Err(refusal(
+            format!("the containers of volume {name} also need volume {other}, whose node is down"),
+            hint,
+        ));
+    }
+    if !request.fence {
+        failover::check_fenced(state, &group)?;
+    }
+    Ok((
+        failover::target(state, &group, (request.at.is_some()).then_some(own))?,
+        false,
+    ))
+}
+
+/// Describes a restore for the history. `before` is the state in which it was planned.
+fn note(before: &State, restored: &RestoredVolume) -> String {
+    let RestoredVolume {
+        volume, node, at, ..
+    } = restored;
+    let done = format!(
+        "volume {volume} was restored on {node} at {}, to its state at {}",
+        rfc3339_seconds(wall_time()),
+        rfc3339_seconds(*at)
+    );
+    let former = before
+        .volumes
+        .get(volume)
+        .and_then(|it| before.nodes.get(it.node.as_ref()?));
+    match former.filter(|_| !restored.overwrites) {
+        Some(former) => format!(
+            "{done}. That was {} before node {} was found down, which keeps the later changes",
+            backups::whole_seconds(former.status_since.since(*at)),
+            former.name()
+        ),
+        None => done,
+    }
+}

@@ -1,0 +1,63 @@
+//! The manager's part in a snapshot: tells the volumes' node what to copy, and which commands to run.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use scheduler::backups;
+use scheduler::state::State;
+use wharfie_api_types::x::snapshot::{Destination, TakeRequest};
+use wharfie_model::backup::{BackupPolicy, Snapshot};
+use wharfie_model::id::NodeId;
+use wharfie_sys::clock::wall_time;
+
+use super::super::{check_single_copy, home, hooks_of, running_users};
+use super::capture;
+use crate::error::{EngineError, bad_request};
+use crate::{Context, proxy};
+
+/// Returns the node that can take a snapshot of a volume.
+pub(in crate::x) fn node<'a>(state: &'a State, name: &str) -> Result<&'a NodeId, EngineError> {
+    check_single_copy(state, name)?;
+    let reason = match state.volumes.get(name) {
+        Some(it) if it.spec.is_shared() => "is shared: use the snapshots of the storage system",
+        Some(it) if it.spec.is_in_memory() => "is in memory",
+        Some(it) if it.copy.as_ref().is_some_and(|it| it.to.is_some()) => {
+            "is being moved or restored"
+        }
+        _ => return home(state, name),
+    };
+    Err(EngineError::Conflict(format!("volume {name} {reason}")))
+}
+
+/// Takes one snapshot of volumes that are on the same node.
+pub(in crate::x) async fn run(
+    context: &Arc<Context>,
+    state: &State,
+    names: &[String],
+    destination: Destination,
+) -> Result<Snapshot, EngineError> {
+    let first = names
+        .first()
+        .ok_or_else(|| bad_request("no volume was specified"))?;
+    let node = node(state, first)?;
+    let users = names
+        .iter()
+        .flat_map(|name| running_users(state, name, node));
+    let hooks = BTreeMap::from_iter(
+        users.filter_map(|it| Some((it.container.clone(), hooks_of(state, &it)?))),
+    );
+    let pauses = names
+        .iter()
+        .filter_map(|name| Some(state.volumes.get(name)?.spec.backup.as_ref()?.max_pause));
+    let request = TakeRequest {
+        contents: backups::series(state, names),
+        now: wall_time(),
+        hooks: hooks.into_values().collect(),
+        max_pause: pauses.min().unwrap_or(BackupPolicy::default().max_pause),
+        destination,
+    };
+    match proxy::volume_target(context, state, node, first)? {
+        Some(target) => proxy::post_job(context, &target, "/x/host/snapshots", &request).await,
+        None => capture::run(context, request).await,
+    }
+}

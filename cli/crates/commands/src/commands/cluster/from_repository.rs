@@ -1,0 +1,161 @@
+//! `cluster restore --repository`: restores the cluster's state, and then its volumes.
+
+use std::io::{Cursor, Read};
+use std::time::Duration;
+
+use hyper::Method;
+use wharfie_api_types::x::cluster::Restored;
+use wharfie_api_types::x::node::{NodeRemoved, NodeView};
+use wharfie_api_types::x::snapshot::RestoreRequest;
+use wharfie_backup::restic::{Restic, select};
+use wharfie_client::Client;
+use wharfie_model::backup::{CLUSTER_STATE, RepositoryAccess};
+use wharfie_model::node::Role;
+use wharfie_output as output;
+use wharfie_sys::clock::wall_time;
+use wharfie_sys::time_format::rfc3339_seconds;
+
+use crate::backup::PassphraseArgs;
+use crate::commands::repository::CredentialArgs;
+use crate::commands::volume::{self, snapshots};
+use crate::error::CliError;
+
+/// The leader restores the volumes of services with `on_node_loss: restore` at the same time.
+const ATTEMPTS: usize = 3;
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+#[derive(Debug, clap::Args)]
+#[group(skip)]
+pub(super) struct Args {
+    /// Restore the state and the latest snapshots of its volumes from this backup repository
+    #[arg(long, value_name = "LOCATION")]
+    repository: Option<String>,
+    #[command(flatten)]
+    credentials: CredentialArgs,
+    /// Backup of the state to use: a snapshot ID, an RFC 3339 time, or an age [default: the latest]
+    #[arg(long, value_name = "TIME")]
+    at: Option<String>,
+    /// Confirm that the workers are lost too, and restore their volumes on this host
+    #[arg(long)]
+    without_workers: bool,
+}
+
+impl Args {
+    pub(super) fn access(&self, passphrase: &PassphraseArgs) -> Result<RepositoryAccess, CliError> {
+        let location = self
+            .repository
+            .as_ref()
+            .ok_or_else(|| CliError::new("specify a file or --repository"))?;
+        self.credentials.access(location, &passphrase.read()?)
+    }
+
+    pub(super) async fn download(
+        &self,
+        access: &RepositoryAccess,
+    ) -> Result<Box<dyn Read + Send>, CliError> {
+        let restic = Restic::new(access.clone(), None);
+        let (all, at) = (
+            restic.snapshots().await?,
+            self.at.as_deref().unwrap_or("latest"),
+        );
+        let snapshot = select(&all, CLUSTER_STATE, None, at, wall_time()).map_err(CliError::new)?;
+        output::note(format!(
+            "Using the state that {} saved at {}.",
+            snapshot.node,
+            rfc3339_seconds(snapshot.at)
+        ));
+        let (file, passphrase) = (
+            restic.read_state(&snapshot.id).await?,
+            access.password.reveal().to_owned(),
+        );
+        Ok(wharfie_backup::open(Cursor::new(file), move || {
+            Ok(passphrase)
+        })?)
+    }
+
+    /// Restores the lost volumes, and removes from `restored` what needs no more attention.
+    pub(super) async fn finish(
+        &self,
+        client: &Client,
+        access: &RepositoryAccess,
+        restored: &mut Restored,
+    ) -> Result<(), CliError> {
+        if self.without_workers {
+            remove_workers(client, restored).await?;
+        }
+        restored.worker_volumes.clear();
+        // The location or its credentials may have changed since the backup.
+        if let Err(error) = client.send(Method::PUT, "/x/repository", access).await {
+            output::note(format!(
+                "warning: the repository keeps its settings from the backup: {error}"
+            ));
+        }
+        let (wanted, mut failure) = (lost_volumes(client).await?, None);
+        for name in &wanted {
+            failure = restore(client, name).await.err().or(failure);
+        }
+        let volumes = volume::fetch(client, &[]).await?;
+        restored.lost.retain(|data| {
+            !volumes.iter().any(|it| {
+                it.name == data.name() && it.status.as_ref().is_some_and(|it| !it.is_lost)
+            })
+        });
+        let Some(error) = failure else {
+            return Ok(());
+        };
+        let names = lost_volumes(client).await?.join(" ");
+        Err(error
+            .context("the cluster is restored, but not all of its volumes")
+            .hint(format!(
+                "Once that is resolved, run `wharfie volume restore --at latest {names}`."
+            )))
+    }
+}
+
+async fn remove_workers(client: &Client, restored: &mut Restored) -> Result<(), CliError> {
+    let nodes: Vec<NodeView> = client.get("/x/nodes").await?;
+    for node in nodes.iter().filter(|it| it.role == Role::Worker) {
+        let path = format!("/x/nodes/{}", node.id);
+        client.call(Method::POST, &format!("{path}/fence")).await?;
+        let removed: NodeRemoved = client
+            .call_json(Method::DELETE, &format!("{path}?force=1"))
+            .await?;
+        restored.lost.extend(removed.lost);
+    }
+    restored.workers.clear();
+    Ok(())
+}
+
+async fn restore(client: &Client, name: &String) -> Result<(), CliError> {
+    let (request, mut attempts) = (
+        RestoreRequest {
+            volumes: vec![name.clone()],
+            ..RestoreRequest::default()
+        },
+        0,
+    );
+    loop {
+        attempts += 1;
+        match snapshots::send_restore(client, &request).await {
+            Ok(volumes) => snapshots::print_restored(&volumes),
+            Err(_) if !lost_volumes(client).await?.contains(name) => {
+                output::line(format!("Restored volume {name}"))
+            }
+            Err(error) if attempts == ATTEMPTS => return Err(error),
+            Err(_) => {
+                tokio::time::sleep(RETRY_DELAY).await;
+                continue;
+            }
+        }
+        return Ok(());
+    }
+}
+
+/// Returns the lost volumes that have `backup`.
+async fn lost_volumes(client: &Client) -> Result<Vec<String>, CliError> {
+    let volumes = volume::fetch(client, &[]).await?.into_iter();
+    Ok(volumes
+        .filter(|it| it.status.as_ref().is_some_and(|it| it.is_lost))
+        .map(|it| it.name)
+        .collect())
+}

@@ -1,0 +1,97 @@
+//! `repository`: sets the restic repository that gets the cluster's backups.
+
+use std::process::ExitCode;
+
+use clap::Subcommand;
+use hyper::Method;
+use wharfie_api_types::x::snapshot::RepositoryView;
+use wharfie_model::backup::RepositoryAccess;
+use wharfie_model::cluster::Secret;
+use wharfie_output as output;
+
+use super::CommandResult;
+use crate::backup::PassphraseArgs;
+use crate::error::CliError;
+use crate::project::Context;
+
+const PATH: &str = "/x/repository";
+
+/// Manage the backup repository
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Set the repository, and create it if it does not exist
+    Set {
+        #[command(flatten)]
+        passphrase: PassphraseArgs,
+        #[command(flatten)]
+        credentials: CredentialArgs,
+        /// As for restic: `s3:HOST/BUCKET`, `sftp:USER@HOST:PATH`, `rest:URL`, or a directory
+        location: String,
+    },
+    /// Display the repository, and any problems with backups
+    Inspect,
+    /// Stop using the repository; its snapshots are kept
+    Unset,
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct CredentialArgs {
+    /// Set an environment variable for restic, or pass on one of yours; may be repeated
+    #[arg(short, long, value_name = "KEY[=VALUE]")]
+    env: Vec<String>,
+}
+
+impl CredentialArgs {
+    pub(super) fn access(
+        &self,
+        location: &str,
+        passphrase: &str,
+    ) -> Result<RepositoryAccess, CliError> {
+        let variable = |text: &String| match text.split_once('=') {
+            Some((name, value)) => Ok((name.to_owned(), Secret::new(value))),
+            None => (std::env::var(text).map(|value| (text.clone(), Secret::new(value))))
+                .map_err(|_| CliError::new(format!("the variable {text} is not set"))),
+        };
+        Ok(RepositoryAccess {
+            location: Secret::new(location),
+            password: Secret::new(passphrase),
+            key: None,
+            environment: self.env.iter().map(variable).collect::<Result<_, _>>()?,
+        })
+    }
+}
+
+impl Args {
+    pub(crate) async fn run(self, context: &Context) -> CommandResult {
+        match self.command {
+            Command::Set {
+                passphrase,
+                credentials,
+                location,
+            } => {
+                let access = credentials.access(&location, &passphrase.read_new()?)?;
+                context
+                    .node()
+                    .await?
+                    .send(Method::PUT, PATH, &access)
+                    .await?;
+                output::line(access.public_location());
+                output::note(
+                    "Keep the passphrase somewhere else: without it, the backups cannot be restored.",
+                );
+            }
+            Command::Inspect => {
+                let view: RepositoryView = context.client().await?.get(PATH).await?;
+                output::line(serde_json::to_string_pretty(&view)?);
+            }
+            Command::Unset => context.client().await?.call(Method::DELETE, PATH).await?,
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+}

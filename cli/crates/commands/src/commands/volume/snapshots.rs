@@ -1,0 +1,173 @@
+//! `volume snapshot`, `volume snapshots` and `volume restore --at`: use the backup repository.
+
+use std::process::ExitCode;
+
+use hyper::Method;
+use serde_json::json;
+use wharfie_api_types::x::snapshot::{RestoreRequest, RestoredVolume};
+use wharfie_client::Client;
+use wharfie_model::backup::Snapshot;
+use wharfie_output as output;
+use wharfie_output::template::RowFormat;
+use wharfie_sys::time_format::{rfc3339, rfc3339_seconds, unix_seconds};
+
+use crate::backup::RunningBefore;
+use crate::commands::{CommandResult, prune};
+use crate::deploy;
+use crate::error::CliError;
+use crate::project::Context;
+
+/// Take snapshots now, and store them in the backup repository
+#[derive(Debug, clap::Args)]
+pub(super) struct TakeArgs {
+    /// Volumes to back up [default: all with `backup`, and the cluster's state]
+    volumes: Vec<String>,
+}
+
+impl TakeArgs {
+    pub(super) async fn run(self, context: &Context) -> CommandResult {
+        let client = context.client().await?;
+        let taken: Vec<Snapshot> =
+            deploy::cancellable(client.send_json(Method::POST, "/x/snapshots", &self.volumes))
+                .await?;
+        taken.iter().for_each(|it| output::line(&it.id));
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+/// List the snapshots in the backup repository, newest first
+#[derive(Debug, clap::Args)]
+pub(super) struct ListArgs {
+    /// Only display snapshot IDs
+    #[arg(short, long)]
+    quiet: bool,
+    /// Format output as `table`, `json`, or with a template such as `{{.ID}} {{.Time}}`
+    #[arg(long, default_value = "table")]
+    format: RowFormat,
+    /// Only list the snapshots of these volumes; `_cluster` is the cluster's state
+    volumes: Vec<String>,
+}
+
+impl ListArgs {
+    pub(super) async fn run(self, context: &Context) -> CommandResult {
+        let all: Vec<Snapshot> = context.client().await?.get("/x/snapshots").await?;
+        let snapshots = all.iter().rev().filter(|it| {
+            self.volumes.is_empty()
+                || self
+                    .volumes
+                    .iter()
+                    .any(|name| it.contents.contains_key(name))
+        });
+        if self.quiet {
+            snapshots.for_each(|it| output::line(&it.id));
+            return Ok(ExitCode::SUCCESS);
+        }
+        let row = |it: &Snapshot| {
+            let volumes = Vec::from_iter(it.contents.keys().cloned()).join(",");
+            json!({"ID": it.id, "Node": it.node, "Time": rfc3339_seconds(it.at), "Volumes": volumes})
+        };
+        output::result(self.format.list(
+            &[],
+            &["ID", "Time", "Node", "Volumes"],
+            snapshots.map(row).collect(),
+        )?);
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+pub(super) async fn restore(
+    client: &Client,
+    mut request: RestoreRequest,
+    yes: bool,
+) -> CommandResult {
+    let plan = send_restore(
+        client,
+        &RestoreRequest {
+            preview: true,
+            ..request.clone()
+        },
+    )
+    .await?;
+    for it in plan.iter().filter(|it| !it.left_out.is_empty()) {
+        output::note(format!(
+            "warning: volume {} may not match {}, which the same containers write to",
+            it.volume,
+            it.left_out.join(" and ")
+        ));
+    }
+    confirm(client, &plan, yes)?;
+    if client.is_dry_run() {
+        return Ok(ExitCode::SUCCESS);
+    }
+    // A newer snapshot may have been taken during the prompt.
+    if let Some(newest) = plan.iter().max_by_key(|it| it.at) {
+        let common = newest
+            .snapshot
+            .clone()
+            .filter(|_| plan.iter().all(|it| it.snapshot == newest.snapshot));
+        request.at = Some(common.unwrap_or_else(|| rfc3339(newest.at)));
+    }
+    request.overwrite = plan.iter().any(|it| it.overwrites);
+    let running = RunningBefore::list(
+        client,
+        &Vec::from_iter(plan.iter().map(|it| it.volume.clone())),
+    )
+    .await?;
+    print_restored(&send_restore(client, &request).await?);
+    if request.overwrite {
+        running.warn_about_stopped(client).await?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+pub(in crate::commands) async fn send_restore(
+    client: &Client,
+    request: &RestoreRequest,
+) -> Result<Vec<RestoredVolume>, CliError> {
+    deploy::cancellable(client.send_json(Method::POST, "/x/snapshots/restore", request)).await
+}
+
+pub(in crate::commands) fn print_restored(volumes: &[RestoredVolume]) {
+    volumes
+        .iter()
+        .for_each(|it| output::line(format!("Restored {}", describe(it))));
+}
+
+/// Asks before a restore deletes data. A dry run only describes it.
+pub(in crate::commands) fn confirm(
+    client: &Client,
+    plan: &[RestoredVolume],
+    yes: bool,
+) -> Result<(), CliError> {
+    if client.is_dry_run() {
+        plan.iter()
+            .for_each(|it| output::would(format!("restore {}", describe(it))));
+        return Ok(());
+    }
+    let lines = Vec::from_iter(plan.iter().filter(|it| it.overwrites).map(describe));
+    if yes || lines.is_empty() {
+        return Ok(());
+    }
+    match prune::ask(&format!(
+        "WARNING! This will discard all later changes, and restore:\n  - {}",
+        lines.join("\n  - ")
+    )) {
+        Some(true) => Ok(()),
+        Some(false) => Err(CliError::new("nothing was restored")),
+        None => Err(
+            CliError::new("nothing was restored: the prompt was not answered")
+                .hint("Add -y to restore without prompting."),
+        ),
+    }
+}
+
+fn describe(restored: &RestoredVolume) -> String {
+    let RestoredVolume {
+        volume, node, at, ..
+    } = restored;
+    let age = output::age(unix_seconds(*at).cast_signed(), jiff::Timestamp::now()).to_lowercase();
+    format!(
+        "volume {volume} on {node} to its state at {} ({age} ago)",
+        rfc3339_seconds(*at)
+    )
+}

@@ -1,0 +1,174 @@
+//! The backup repository, the backup policy of a volume, and the results of its backups.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::cluster::Secret;
+use super::id::NodeId;
+use super::time::Timestamp;
+
+/// `x-wharfie.backup` of a volume.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct BackupPolicy {
+    /// The interval between two snapshots.
+    pub every: Duration,
+    pub keep: Retention,
+    /// The interval between two trial restores.
+    pub verify: Duration,
+    /// A snapshot fails rather than pause the volume's containers for longer than this.
+    pub max_pause: Duration,
+}
+
+impl Default for BackupPolicy {
+    fn default() -> Self {
+        Self {
+            every: Duration::from_hours(24),
+            keep: Retention {
+                last: 12,
+                hourly: 24,
+                daily: 7,
+                ..Retention::default()
+            },
+            verify: Duration::from_hours(24),
+            max_pause: Duration::from_secs(10),
+        }
+    }
+}
+
+/// How many snapshots to keep, as with the `--keep-*` options of restic-forget(1). Periods are in UTC.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Retention {
+    pub last: u32,
+    pub hourly: u32,
+    pub daily: u32,
+    pub weekly: u32,
+    pub monthly: u32,
+    pub yearly: u32,
+}
+
+/// Everything that restic needs to open a repository.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct RepositoryAccess {
+    /// In restic's notation. A URL may contain a password.
+    pub location: Secret,
+    pub password: Secret,
+    /// The ID of the key that the password opens, which saves trying the others.
+    #[serde(default)]
+    pub key: Option<String>,
+    /// The credentials of the storage, such as `AWS_ACCESS_KEY_ID`.
+    #[serde(default)]
+    pub environment: BTreeMap<String, Secret>,
+}
+
+impl RepositoryAccess {
+    /// Returns the location without the user information of a URL.
+    pub fn public_location(&self) -> String {
+        let location = self.location.reveal();
+        match location.split_once("://").zip(location.rsplit_once('@')) {
+            Some(((scheme, _), (_, host))) => format!("{scheme}://***@{host}"),
+            None => location.to_owned(),
+        }
+    }
+}
+
+/// The cluster's backup repository.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Repository {
+    /// The ID in restic's `config` file.
+    pub id: String,
+    /// With a random password, which nodes get when they back up or restore a volume.
+    pub access: RepositoryAccess,
+    /// The user's passphrase. It encrypts the cluster's state once more, so workers never get it.
+    pub passphrase: Secret,
+    /// The backups of the cluster's state.
+    pub status: BackupStatus,
+}
+
+/// The results of the backups of a volume, or of the cluster's state.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BackupStatus {
+    /// The time at which the data began. It tells its snapshots from those of earlier data with the
+    /// same name, which are never deleted or restored automatically.
+    pub series: Timestamp,
+    /// After `cluster restore`: the series to restore from, until this one has a snapshot. The original
+    /// cluster may still be alive, so the two must not share a series.
+    pub inherited: Option<Timestamp>,
+    /// The latest snapshot, with the time of its data.
+    pub latest: Option<SnapshotMark>,
+    /// The latest snapshot that has passed a trial restore, with the time of the trial.
+    pub verified: Option<SnapshotMark>,
+    /// When a restore last replaced the data.
+    pub restored_at: Option<Timestamp>,
+    /// The error of each step whose last attempt has failed.
+    pub errors: BTreeMap<BackupStep, String>,
+}
+
+impl BackupStatus {
+    pub fn new(series: Timestamp) -> Self {
+        Self {
+            series,
+            ..Self::default()
+        }
+    }
+
+    /// Returns the status in a cluster that is restored at this time.
+    #[must_use]
+    pub fn forked(&self, now: Timestamp) -> Self {
+        let inherited = self
+            .inherited
+            .filter(|_| self.latest.is_none())
+            .unwrap_or(self.series);
+        Self {
+            inherited: Some(inherited),
+            ..Self::new(now)
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SnapshotMark {
+    pub id: String,
+    pub at: Timestamp,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum BackupStep {
+    Snapshot,
+    Verify,
+    Prune,
+    Restore,
+}
+
+/// A snapshot in the repository.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Snapshot {
+    /// restic's short ID.
+    pub id: String,
+    pub at: Timestamp,
+    /// The name of the node that has taken it.
+    pub node: String,
+    /// The series of each volume, or of [`CLUSTER_STATE`].
+    pub contents: BTreeMap<String, Timestamp>,
+}
+
+/// A copy of a volume on its own node, from before an update.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct LocalSnapshot {
+    pub node: NodeId,
+    /// Also identifies the copy.
+    pub at: Timestamp,
+}
+
+/// Stands for the cluster's state where a volume's name is expected. No volume can have this name.
+pub const CLUSTER_STATE: &str = "_cluster";

@@ -1,0 +1,167 @@
+//! Decides which [local snapshots](LocalSnapshot) an update needs, which are kept, and which of them
+//! `rollback --with-data` returns to.
+//!
+//! Any new container in the stack counts as an update: a migration changes a database without mounting
+//! its volume.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use wharfie_model::backup::LocalSnapshot;
+use wharfie_model::deployment::{Deployment, DeploymentOutcome};
+use wharfie_model::stack::Stack;
+use wharfie_model::time::Timestamp;
+use wharfie_model::volume::Volume;
+
+use crate::control_plane::command::{Command, DeployOptions, Reply};
+use crate::control_plane::{CommandError, execute, history};
+use crate::state::draft::IdGenerator;
+use crate::state::{Change, Draft, State};
+
+/// What a rollback with data returns to.
+pub struct RollbackTarget {
+    pub deployment: u64,
+    /// The first update after that deployment. It has the snapshots.
+    pub undone: Arc<Deployment>,
+}
+
+/// Returns the volumes that need a snapshot before this deployment.
+///
+/// # Errors
+///
+/// Fails if the stack has such volumes, and the deployment would be refused.
+pub fn due(
+    state: &State,
+    stack: &Stack,
+    options: &DeployOptions,
+) -> Result<Vec<String>, CommandError> {
+    let templates = stack
+        .services
+        .values()
+        .flat_map(|it| it.volume_templates.values());
+    let is_declared = stack
+        .volumes
+        .values()
+        .chain(templates)
+        .any(|it| it.snapshot_before_update);
+    let name = &stack.name;
+    let Some(last) = history::deployments(state, name)
+        .last()
+        .filter(|_| is_declared || volumes(state, name).next().is_some())
+    else {
+        return Ok(Vec::new());
+    };
+    let (after, _) = preview(
+        state,
+        Command::Deploy {
+            stack: stack.clone(),
+            options: options.clone(),
+        },
+    )?;
+    let is_update = history::deployments(&after, name)
+        .any(|it| it.number > last.number && !it.changed.is_empty());
+    let due = volumes(&after, name).filter(|it| is_update && it.node.is_some() && it.is_created);
+    Ok(due.map(|it| it.spec.name.clone()).collect())
+}
+
+/// Returns the snapshots of a volume that outlive the next one: the latest, and the one with the data
+/// of the last completed deployment. A series of failed repairs must not displace that one.
+pub fn kept(state: &State, stack: &str, volume: &str) -> BTreeSet<Timestamp> {
+    let all = Vec::from_iter(history::deployments(state, stack));
+    let of = |it: &&Arc<Deployment>| Some(it.snapshots.get(volume)?.at);
+    let unproven = all
+        .rsplit(|it| history::outcome(state, it) == DeploymentOutcome::Completed)
+        .next();
+    let last_good = unproven.into_iter().flatten().find_map(of);
+    all.iter()
+        .rev()
+        .find_map(of)
+        .into_iter()
+        .chain(last_good)
+        .collect()
+}
+
+/// Forgets the snapshots that nodes have deleted when they took the `new` ones.
+pub(crate) fn forget_displaced(
+    draft: &mut Draft<'_>,
+    before: &State,
+    stack: &str,
+    new: &BTreeMap<String, LocalSnapshot>,
+) {
+    for volume in new.keys() {
+        let kept = kept(before, stack, volume);
+        let displaced = history::deployments(draft.state(), stack).filter(|it| {
+            it.snapshots
+                .get(volume)
+                .is_some_and(|it| !kept.contains(&it.at))
+        });
+        for mut deployment in Vec::from_iter(displaced.cloned()) {
+            Arc::make_mut(&mut deployment).snapshots.remove(volume);
+            draft.push(Change::SetDeployment(deployment));
+        }
+    }
+}
+
+/// Finds the target of `rollback --with-data [--to N]`.
+///
+/// # Errors
+///
+/// Fails if the rollback would be refused, or if a volume lacks its snapshot.
+pub fn rollback_target(
+    state: &State,
+    stack: &str,
+    to: Option<u64>,
+) -> Result<RollbackTarget, CommandError> {
+    let refusal = |problem: String| {
+        CommandError::DataProtection {
+        problem,
+        remedy: "Roll back without `--with-data`. If the volumes have backups, `wharfie volume restore --at TIME` restores one.".into(),
+    }
+    };
+    if volumes(state, stack).next().is_none() {
+        return Err(refusal(format!(
+            "no volume of project {stack} has `snapshot: before-update`"
+        )));
+    }
+    let command = Command::RollBack {
+        stack: stack.to_owned(),
+        services: Vec::new(),
+        to,
+        by: String::new(),
+    };
+    let (_, Reply::RolledBack { deployment, .. }) = preview(state, command)? else {
+        return Err(refusal("no earlier deployment has completed".into()));
+    };
+    let undone = history::deployments(state, stack)
+        .find(|it| it.number > deployment && !it.changed.is_empty());
+    let undone = undone.filter(|it| !it.snapshots.is_empty()).cloned();
+    let undone = undone.ok_or_else(|| {
+        refusal(format!(
+            "no snapshot has the data of deployment {deployment}"
+        ))
+    })?;
+    let older = volumes(state, stack).filter(|it| it.created_at < undone.at && it.node.is_some());
+    for name in older.map(|it| &it.spec.name).chain(undone.snapshots.keys()) {
+        let pair = state.volumes.get(name).zip(undone.snapshots.get(name));
+        if !pair.is_some_and(|(volume, snapshot)| volume.node.as_ref() == Some(&snapshot.node)) {
+            return Err(refusal(format!(
+                "the node of volume {name} has no snapshot with the data of deployment {deployment}"
+            )));
+        }
+    }
+    Ok(RollbackTarget { deployment, undone })
+}
+
+fn volumes<'a>(state: &'a State, stack: &'a str) -> impl Iterator<Item = &'a Arc<Volume>> {
+    let all = state.volumes.values();
+    all.filter(move |it| {
+        it.spec.snapshot_before_update && !it.removing && it.stack.as_deref() == Some(stack)
+    })
+}
+
+fn preview(state: &State, command: Command) -> Result<(State, Reply), CommandError> {
+    let mut ids = IdGenerator::new([0; 32]);
+    let mut draft = Draft::new(state, &mut ids, state.at);
+    let reply = execute(&mut draft, command)?;
+    Ok((draft.into_parts().1, reply))
+}

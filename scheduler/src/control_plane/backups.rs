@@ -1,0 +1,133 @@
+//! Sets the backup repository, and records the results of backups.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use wharfie_model::backup::{BackupStatus, BackupStep, CLUSTER_STATE, Repository, SnapshotMark};
+use wharfie_model::time::Timestamp;
+
+use super::command::BackupEvent;
+use super::{CommandError, Reply, history};
+use crate::backups::failover;
+use crate::state::{Change, Draft};
+
+/// The number of restores that a deployment remembers.
+const MAX_RESTORES: usize = 20;
+
+pub(super) fn set_repository(
+    draft: &mut Draft<'_>,
+    mut repository: Option<Repository>,
+) -> Result<Reply, CommandError> {
+    let state = draft.state().clone();
+    // An older manager cannot read the change.
+    if let Some(node) = state
+        .nodes
+        .values()
+        .find(|it| !it.description.supports_failover)
+    {
+        return Err(CommandError::DataProtection {
+            problem: format!(
+                "node {} runs a release without backup repositories",
+                node.name()
+            ),
+            remedy: "Upgrade or remove it first.".into(),
+        });
+    }
+    if repository.is_none()
+        && let Some(volume) = state.volumes.values().find(|it| it.spec.backup.is_some())
+    {
+        return Err(CommandError::DataProtection {
+            problem: format!("volume {} is backed up to the repository", volume.spec.name),
+            remedy: "Remove its `backup` setting and run `wharfie up`, or remove the volume."
+                .into(),
+        });
+    }
+    match repository.as_mut().zip(state.repository.as_ref()) {
+        Some((new, old)) if new.id == old.id => new.status = old.status.clone(),
+        _ => {
+            for mut volume in state
+                .volumes
+                .values()
+                .filter(|it| it.backups.is_some())
+                .cloned()
+            {
+                let status = BackupStatus::new(volume.backup_status().series);
+                Arc::make_mut(&mut volume).backups = Some(status);
+                draft.push(Change::SetVolume(volume));
+            }
+        }
+    }
+    draft.push(Change::SetRepository(repository.map(Arc::new)));
+    Ok(Reply::Done)
+}
+
+pub(super) fn set_aside(draft: &mut Draft<'_>, volumes: &[String]) -> Result<Reply, CommandError> {
+    failover::set_aside(draft, volumes)?;
+    Ok(Reply::Done)
+}
+
+pub(super) fn record(
+    draft: &mut Draft<'_>,
+    repository: &str,
+    contents: &BTreeMap<String, Timestamp>,
+    event: &BackupEvent,
+) -> Reply {
+    let Some(mut repository) = draft
+        .state()
+        .repository
+        .clone()
+        .filter(|it| it.id == repository)
+    else {
+        return Reply::Done;
+    };
+    if contents.contains_key(CLUSTER_STATE) {
+        apply(&mut Arc::make_mut(&mut repository).status, event, draft.now);
+        draft.push(Change::SetRepository(Some(repository)));
+    }
+    for (name, series) in contents {
+        let volume = draft.state().volumes.get(name).cloned();
+        let Some(mut volume) = volume.filter(|it| it.backup_status().series == *series) else {
+            continue;
+        };
+        if let (BackupEvent::Restored(note), Some(stack)) = (event, &volume.stack) {
+            add_to_history(draft, stack, note);
+        }
+        let mut status = volume.backup_status();
+        apply(&mut status, event, draft.now);
+        Arc::make_mut(&mut volume).backups = Some(status);
+        draft.push(Change::SetVolume(volume));
+    }
+    Reply::Done
+}
+
+fn apply(status: &mut BackupStatus, event: &BackupEvent, now: Timestamp) {
+    let step = match event {
+        BackupEvent::Taken(snapshot) => {
+            status.latest = Some(snapshot.clone());
+            BackupStep::Snapshot
+        }
+        BackupEvent::Verified(id) => {
+            status.verified = Some(SnapshotMark {
+                id: id.clone(),
+                at: now,
+            });
+            BackupStep::Verify
+        }
+        BackupEvent::Pruned => BackupStep::Prune,
+        BackupEvent::Restored(_) => BackupStep::Restore,
+        BackupEvent::Failed(step, error) => {
+            status.errors.insert(*step, error.clone());
+            return;
+        }
+    };
+    status.errors.remove(&step);
+}
+
+fn add_to_history(draft: &mut Draft<'_>, stack: &str, note: &str) {
+    if let Some(mut deployment) = history::deployments(draft.state(), stack).last().cloned() {
+        let restores = &mut Arc::make_mut(&mut deployment).restores;
+        restores.push(note.to_owned());
+        restores.drain(..restores.len().saturating_sub(MAX_RESTORES));
+        draft.push(Change::SetDeployment(deployment));
+    }
+}

@@ -1,0 +1,257 @@
+//! Applies `shared`, `backup` and `snapshot` to existing volumes, and refuses settings that would turn out to have
+//! no effect only when a host is lost.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use wharfie_model::container::MountSource;
+use wharfie_model::fencing::NodeLossPolicy;
+use wharfie_model::service::{DependencyCondition, ServiceMode, ServiceSpec};
+use wharfie_model::stack::Stack;
+use wharfie_model::volume::VolumeSpec;
+
+use crate::control_plane::error::CommandError;
+use crate::reconcile::data::host_paths::bind_mounts;
+use crate::reconcile::own_volumes;
+use crate::state::{Change, Draft, State};
+
+pub(super) fn check(
+    state: &State,
+    stack: &Stack,
+    selected: &BTreeSet<String>,
+) -> Result<(), CommandError> {
+    for spec in selected.iter().filter_map(|name| stack.services.get(name)) {
+        let (name, local) = (&spec.name, local_volumes(state, stack, spec));
+        let is_written_on_each_node = |it: &&&VolumeSpec| {
+            spec.mode.is_on_each_node()
+                && (it.backup.is_some() || it.snapshot_before_update)
+                && !own_volumes::only_reads(&spec.container, &it.name)
+        };
+        if let Some(volume) = local.iter().find(is_written_on_each_node) {
+            let problem = format!(
+                "volume {} needs snapshots, but global service {name} has separate data in it on each node",
+                volume.name
+            );
+            return refuse(
+                problem,
+                "Give each node its own volume, such as `name: \"data-{{.Node.Hostname}}\"`.",
+            );
+        }
+        match spec.container.on_node_loss {
+            Some(NodeLossPolicy::Replace) => {
+                let volume = local.first().map(|it| format!("volume {}", it.name));
+                if let Some(data) = volume.or_else(|| other_local_data(spec)) {
+                    let problem = format!(
+                        "service {name} has `on_node_loss: replace`, but {data} is on one node"
+                    );
+                    return refuse(
+                        problem,
+                        "Put the data on shared storage, or use `restore` with backups.",
+                    );
+                }
+            }
+            Some(NodeLossPolicy::Restore) => check_restorable(state, stack, spec)?,
+            Some(NodeLossPolicy::Wait) | None => {}
+        }
+    }
+    Ok(())
+}
+
+/// Checks a service with `on_node_loss: restore`, and the services that would move with its volumes.
+fn check_restorable(state: &State, stack: &Stack, spec: &ServiceSpec) -> Result<(), CommandError> {
+    let but = |fact: String| {
+        format!(
+            "service {} has `on_node_loss: restore`, but {fact}",
+            spec.name
+        )
+    };
+    let own = local_volumes(state, stack, spec);
+    if own.is_empty() {
+        return refuse(
+            but("mounts no local named volume".into()),
+            "Put its data in a volume with `backup`, or use `replace`.",
+        );
+    }
+    for user in stack.services.values() {
+        let (name, volumes) = (&user.name, local_volumes(state, stack, user));
+        let Some(common) = volumes
+            .iter()
+            .find(|it| own.contains(it))
+            .map(|it| &it.name)
+        else {
+            continue;
+        };
+        let unprotected = volumes
+            .iter()
+            .find(|it| it.backup.is_none() || !it.is_plain());
+        if let Some(data) = unprotected
+            .map(|it| format!("volume {}", it.name))
+            .or_else(|| other_local_data(user))
+        {
+            let remedy = "Use named volumes without `driver_opts`, each with `x-wharfie: {backup: {every: 5m}}`. Mount other paths read-only.";
+            return refuse(
+                but(format!(
+                    "{data} of service {name} cannot be restored on another node"
+                )),
+                remedy,
+            );
+        }
+        let writes = volumes
+            .iter()
+            .any(|it| !own_volumes::only_reads(&user.container, &it.name));
+        if user.mode.is_on_each_node() {
+            return refuse(
+                but(format!("global service {name} also mounts volume {common}")),
+                "Remove that mount.",
+            );
+        }
+        if writes
+            && user.container.on_node_loss != Some(NodeLossPolicy::Restore)
+            && !runs_once(stack, user)
+        {
+            let problem = but(format!(
+                "service {name}, which also mounts volume {common}, would go on writing"
+            ));
+            return refuse(
+                problem,
+                "Give both services this setting, or mount the volume read-only.",
+            );
+        }
+    }
+    Ok(())
+}
+
+fn runs_once(stack: &Stack, spec: &ServiceSpec) -> bool {
+    let mut dependencies = stack
+        .services
+        .values()
+        .filter_map(|it| it.depends_on.get(&spec.name));
+    matches!(spec.mode, ServiceMode::ReplicatedJob { .. }) && spec.schedule.is_none()
+        || dependencies.any(|it| it.condition == DependencyCondition::ServiceCompletedSuccessfully)
+}
+
+fn local_volumes<'a>(
+    state: &'a State,
+    stack: &'a Stack,
+    spec: &'a ServiceSpec,
+) -> Vec<&'a VolumeSpec> {
+    let find = |name: &str| {
+        let mut declared = stack.volumes.values().chain(spec.volume_templates.values());
+        (declared.find(|it| it.name == name && !it.external))
+            .or_else(|| Some(&state.volumes.get(name)?.spec))
+    };
+    let volumes = spec.container.named_volumes().filter_map(find);
+    volumes
+        .filter(|it| {
+            !it.is_shared() && !(spec.mode.is_on_each_node() && it.name.contains(".Node."))
+        })
+        .collect()
+}
+
+fn other_local_data(spec: &ServiceSpec) -> Option<String> {
+    let bind = bind_mounts(&spec.container).find(|it| it.is_writable);
+    let mut mounts = spec.container.mounts.iter();
+    let anonymous = mounts.find(|it| matches!(it.source, MountSource::Anonymous { .. }));
+    (bind.map(|it| format!("bind mount {}", it.path)))
+        .or_else(|| anonymous.map(|it| format!("the anonymous volume at {}", it.target)))
+}
+
+/// Applies the settings of the `used` volumes, and of the volumes that were made from such a template.
+pub(super) fn apply_settings(
+    draft: &mut Draft<'_>,
+    stack: &Stack,
+    used: &BTreeSet<String>,
+) -> Result<(), CommandError> {
+    let is_due = |spec: &&VolumeSpec| !spec.external && used.contains(&spec.name);
+    for spec in stack.volumes.values().filter(is_due) {
+        check_repository(draft.state(), spec)?;
+        apply(draft, &stack.name, &spec.name, spec)?;
+    }
+    for service in stack.services.values() {
+        for template in service.volume_templates.values().filter(is_due) {
+            check_repository(draft.state(), template)?;
+            let deployed = draft.state().service_named(&stack.name, &service.name);
+            let names =
+                deployed.map(|it| own_volumes::instances(draft.state(), it, &template.name));
+            for name in names.iter().flatten() {
+                apply(draft, &stack.name, name, template)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Gives an earlier definition the current settings of its volumes: a rollback must not end their backups.
+pub(in crate::control_plane) fn with_current_settings(state: &State, mut stack: Stack) -> Stack {
+    let keep = |spec: &mut VolumeSpec, current: Option<&VolumeSpec>| {
+        if let Some(current) = current {
+            spec.shared = current.shared;
+            spec.snapshot_before_update |= current.snapshot_before_update;
+            spec.backup = current.backup.clone().or(spec.backup.take());
+        }
+    };
+    for spec in stack.volumes.values_mut().filter(|it| !it.external) {
+        keep(spec, state.volumes.get(&spec.name).map(|it| &it.spec));
+    }
+    for service in stack.services.values_mut() {
+        let deployed = state.service_named(&stack.name, &service.name);
+        for (name, spec) in &mut service.volume_templates {
+            keep(
+                spec,
+                deployed.and_then(|it| it.spec.volume_templates.get(name)),
+            );
+        }
+    }
+    stack
+}
+
+fn check_repository(state: &State, spec: &VolumeSpec) -> Result<(), CommandError> {
+    if spec.backup.is_none() || state.repository.is_some() {
+        return Ok(());
+    }
+    let problem = format!(
+        "volume {} has `backup`, but there is no backup repository",
+        spec.name
+    );
+    refuse(problem, "Set one with `wharfie repository set LOCATION`.")
+}
+
+fn apply(
+    draft: &mut Draft<'_>,
+    stack: &str,
+    name: &str,
+    wanted: &VolumeSpec,
+) -> Result<(), CommandError> {
+    let settings = |it: &VolumeSpec| (it.shared, it.backup.clone(), it.snapshot_before_update);
+    let volume = draft.state().volumes.get(name).cloned();
+    let Some(mut volume) = volume.filter(|it| settings(&it.spec) != settings(wanted)) else {
+        return Ok(());
+    };
+    if let Some(owner) = volume.stack.as_ref().filter(|owner| *owner != stack) {
+        if settings(wanted) == (false, None, false) {
+            return Ok(());
+        }
+        return refuse(
+            format!("volume {name} has other `x-wharfie` settings in stack {owner}"),
+            "Change them there.",
+        );
+    }
+    if volume.spec.is_shared() && !wanted.is_shared() || volume.spec.is_plain() && wanted.shared {
+        let remedy = "Restore the setting, or give the volume another name.";
+        return refuse(
+            format!("`shared` cannot be changed for the existing volume {name}"),
+            remedy,
+        );
+    }
+    let spec = &mut Arc::make_mut(&mut volume).spec;
+    (spec.shared, spec.backup, spec.snapshot_before_update) = settings(wanted);
+    draft.push(Change::SetVolume(volume));
+    Ok(())
+}
+
+fn refuse(problem: String, remedy: &str) -> Result<(), CommandError> {
+    Err(CommandError::DataProtection {
+        problem,
+        remedy: remedy.to_owned(),
+    })
+}

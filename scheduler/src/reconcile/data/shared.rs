@@ -1,0 +1,143 @@
+//! Shared volumes and shared bind mounts: data that every node can mount, and that ties a container
+//! to none. A node checks the storage before each start, and [`fencing`](super::super::fencing) keeps
+//! two writers apart.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use wharfie_model::container::{Mount, MountSource};
+use wharfie_model::content_template::{self, is_template};
+use wharfie_model::data::Data;
+use wharfie_model::service::{ServiceMode, ServiceSpec, UpdateOrder};
+use wharfie_model::task::{Task, TaskState};
+
+use super::standalone::NO_STACK;
+use super::{MAX_SHARING_DEPTH, host_paths, volume_sources};
+use crate::assignment::{container_data, spec_of};
+use crate::reconcile::{gate, own_volumes, volume_copies};
+use crate::state::{Change, Draft, State};
+
+/// Detaches shared volumes from their nodes. An earlier release or definition has bound them.
+pub(in crate::reconcile) fn release_nodes(draft: &mut Draft<'_>) {
+    let volumes = draft.state().volumes.values();
+    let bound = volumes.filter(|it| {
+        it.spec.is_shared()
+            && (it.nodes().next().is_some() || it.lost_on.is_some() || !it.candidates.is_empty())
+    });
+    for mut volume in Vec::from_iter(bound.cloned()) {
+        Arc::make_mut(&mut volume).release_nodes();
+        draft.push(Change::SetVolume(volume));
+    }
+}
+
+/// Returns the shared data that a container writes to, directly or through `volumes_from`.
+pub(crate) fn written(state: &State, task: &Task) -> BTreeSet<Data> {
+    written_within(state, task, MAX_SHARING_DEPTH)
+}
+
+/// Returns whether a container writes to shared data, and its service never has two containers that
+/// write to the same files.
+pub(crate) fn is_single_writer(state: &State, task: &Task) -> bool {
+    let Some((service, spec)) = state.service_of(task).zip(spec_of(state, task)) else {
+        return false;
+    };
+    if service
+        .spec
+        .update
+        .as_ref()
+        .is_some_and(|it| it.order == UpdateOrder::StartFirst)
+    {
+        return false;
+    }
+    if has_one_replica(&service.spec) {
+        return !written(state, task).is_empty();
+    }
+    writable_mounts(state, spec).any(|mount| is_per_replica(spec, mount))
+}
+
+pub(crate) fn has_one_replica(spec: &ServiceSpec) -> bool {
+    matches!(
+        spec.mode,
+        ServiceMode::Replicated { replicas: 0 | 1 }
+            | ServiceMode::ReplicatedJob { completions: 1, .. }
+    )
+}
+
+/// Returns the reason to wait while a node creates the first container of a shared volume. It may be
+/// filling the volume from the image, and other nodes would take the partial copy for data.
+pub(in crate::reconcile) fn awaited_first_user(
+    state: &State,
+    spec: &ServiceSpec,
+    task: &Task,
+) -> Option<String> {
+    let named = own_volumes::with_names(state, spec, task);
+    let mut shared = named
+        .container
+        .named_volumes()
+        .filter(|name| is_shared(state, spec, name));
+    shared.find_map(|name| {
+        let users = volume_copies::users(state, name);
+        let has_filled =
+            |it: &Arc<Task>| it.status.was_prepared() || it.status.state == TaskState::Ready;
+        let first = users
+            .iter()
+            .find(|it| gate::is_live_on_ready_node(state, it))?;
+        (!users.iter().any(has_filled))
+            .then(|| format!("waiting for {} to initialize volume {name}", first.name))
+    })
+}
+
+fn written_within(state: &State, task: &Task, depth: usize) -> BTreeSet<Data> {
+    let Some(spec) = spec_of(state, task) else {
+        return BTreeSet::new();
+    };
+    let fill =
+        |text: &str| content_template::fill(text, &container_data(state, spec, task)).into_owned();
+    let mut data: BTreeSet<Data> = writable_mounts(state, spec)
+        .filter_map(|mount| match &mount.source {
+            MountSource::Volume { name, .. } => Some(Data::Volume { name: fill(name) }),
+            MountSource::Bind { path, .. } => Some(host_paths::data(NO_STACK, &fill(path))),
+            _ => None,
+        })
+        .collect();
+    for (from, source) in spec
+        .container
+        .volumes_from
+        .iter()
+        .zip(volume_sources(state, task))
+    {
+        if let Some(source) = source.filter(|_| !from.read_only && depth > 0) {
+            data.extend(written_within(state, source, depth - 1));
+        }
+    }
+    data
+}
+
+fn writable_mounts<'a>(state: &'a State, spec: &'a ServiceSpec) -> impl Iterator<Item = &'a Mount> {
+    let writable = spec
+        .container
+        .mounts
+        .iter()
+        .filter(|mount| !mount.read_only);
+    writable.filter(|mount| match &mount.source {
+        MountSource::Volume { name, .. } => is_shared(state, spec, name),
+        _ => spec.container.is_shared_bind(mount),
+    })
+}
+
+fn is_shared(state: &State, spec: &ServiceSpec, volume: &str) -> bool {
+    let known = state.volumes.get(volume).map(|it| &it.spec);
+    known
+        .or_else(|| spec.volume_templates.get(volume))
+        .is_some_and(|it| it.is_shared())
+}
+
+fn is_per_replica(spec: &ServiceSpec, mount: &Mount) -> bool {
+    match &mount.source {
+        MountSource::Volume { name, subpath, .. } => {
+            spec.volume_templates.contains_key(name) || subpath.as_deref().is_some_and(is_template)
+        }
+        MountSource::Bind { path, .. } => is_template(path),
+        _ => false,
+    }
+}

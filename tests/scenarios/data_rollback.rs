@@ -1,0 +1,64 @@
+//! `rollback --with-data` undoes an update together with what it has done to a volume.
+
+use std::fs;
+
+use crate::support::Host;
+
+/// The migration records its version, and the server refuses any other.
+const FILE: &str = r#"
+services:
+  migrate:
+    image: busybox:1.35
+    command: [sh, -c, 'grep -qs VERSION /data/schema || echo VERSION >>/data/schema; case VERSION in bad*) false; esac']
+    volumes: ['data:/data']
+  app:
+    image: busybox:1.35
+    init: true
+    command: [sh, -c, 'test $$(tail -n 1 /data/schema) = VERSION && exec sleep 1000']
+    volumes: ['data:/data']
+    depends_on: {migrate: {condition: service_completed_successfully}}
+volumes:
+  data: {x-wharfie: {snapshot: before-update}}
+"#;
+
+#[test]
+fn an_update_is_undone_with_its_data_even_after_failed_repairs() {
+    let host = Host::new();
+    let up = |version: &str| host.compose("shop", &FILE.replace("VERSION", version), "up -d");
+    let content = || {
+        host.exec("shop", "app", "cat /data/schema /data/rows")
+            .succeeds()
+            .stdout
+    };
+    up("v1").succeeds();
+    host.exec("shop", "app", "echo old >/data/rows").succeeds();
+    up("v1").succeeds().never_says("snapshot");
+    up("v2").succeeds().says("snapshot");
+    host.exec("shop", "app", "echo new >/data/rows").succeeds();
+    host.wharfie("-p shop rollback --with-data")
+        .fails_with(1)
+        .says("discard all later changes");
+    host.wharfie("-p shop --dry-run rollback --with-data -y")
+        .succeeds();
+    assert_eq!(content(), "v1\nv2\nnew\n");
+    host.wharfie("-p shop rollback --with-data -y").succeeds();
+    assert_eq!(content(), "v1\nold\n");
+
+    host.exec("shop", "app", "echo later >/data/rows")
+        .succeeds();
+    for version in ["bad1", "bad2", "bad3", "bad4"] {
+        up(version).fails_with(1);
+    }
+    assert_eq!(
+        fs::read_dir(host.path("data/snapshots/local/shop_data"))
+            .unwrap()
+            .count(),
+        3
+    );
+    host.wharfie("-p shop rollback --with-data -y --to 1")
+        .fails_with(1)
+        .says("no snapshot");
+    host.wharfie("-p shop rollback --with-data -y").succeeds();
+    assert_eq!(content(), "v1\nlater\n");
+    host.wharfie("-p shop down -v").succeeds();
+}

@@ -1,0 +1,207 @@
+//! Volumes are backed up to a restic repository, and come back from it on any host.
+
+use std::fs;
+
+use crate::support::cluster::Cluster;
+use crate::support::storage::Storage;
+use crate::support::{Host, eventually};
+
+/// Appends each line first to one volume, then to the other.
+const FILE: &str = r#"
+services:
+  db:
+    image: busybox:1.35
+    init: true
+    command: [sh, -c, 'while :; do echo >>/log/lines; echo >>/data/lines; usleep 5000; done']
+    volumes: ['data:/data', 'log:/log']
+    x-wharfie: {on_node_loss: wait}
+volumes:
+  data: {x-wharfie: {backup: {every: 1h}}}
+  log: {x-wharfie: {backup: {every: 1h}}}
+"#;
+
+#[track_caller]
+fn wait_for(host: &Host, words: &str, text: &str) {
+    eventually(text, || {
+        let ran = host.wharfie(words);
+        (ran.stdout.contains(text) || ran.stderr.contains(text))
+            .then_some(())
+            .ok_or_else(|| format!("{ran}{}", host.wharfie("-p app why db")))
+    });
+}
+
+/// Leaves the word `saved` in the latest snapshot, and `newer` in the volume. Returns the snapshot's ID.
+fn save(host: &Host) -> String {
+    wait_for(host, "volume ls", " ago");
+    host.exec("app", "db", "echo saved >/data/word").succeeds();
+    let ids = host.wharfie("volume snapshot").succeeds().stdout;
+    host.exec("app", "db", "echo newer >/data/word").succeeds();
+    ids.lines().next().unwrap().to_owned()
+}
+
+fn on_worker(storage: &Storage, policy: &str) -> Cluster {
+    let cluster = Cluster::of(1, 2);
+    let host = cluster.host(0);
+    storage.set_repository(host).succeeds();
+    host.compose("app", &FILE.replace("wait", policy), "up -d")
+        .succeeds();
+    host.wharfie("volume move app_data app_log node1")
+        .succeeds();
+    save(host);
+    cluster
+}
+
+const WORD: &str = "-p app exec -T db cat /data/word";
+
+#[test]
+fn a_snapshot_is_one_point_in_time_and_restic_alone_can_read_it() {
+    let (storage, host) = (Storage::new(), Host::new());
+    host.compose("app", FILE, "up -d")
+        .fails_with(1)
+        .says("wharfie repository set");
+    storage.set_repository(&host).succeeds();
+    host.compose("app", FILE, "up -d").succeeds();
+    let files = "cd /data; head -c 9000000 /dev/urandom >blob; ln blob hard; ln -s /etc soft; mkfifo fifo; chown -h 7:8 . blob soft; chmod 4750 . blob";
+    let describe = "cd /data; stat -c '%N %F %a %u:%g %h' . blob hard soft fifo; md5sum blob";
+    let before = host
+        .exec("app", "db", &format!("{files}; {describe}"))
+        .succeeds()
+        .stdout;
+    let id = save(&host);
+    storage
+        .restic(
+            &host,
+            &format!("restore {id} --target {}", storage.path("out")),
+        )
+        .succeeds();
+    let [log, data] = ["log", "data"].map(|it| {
+        fs::metadata(storage.path(&format!("out/app_{it}/lines")))
+            .unwrap()
+            .len()
+    });
+    assert!((data..=data + 1).contains(&log), "{data} and {log} lines");
+
+    let restore = format!("volume restore --at {id} app_data");
+    host.wharfie(&restore)
+        .fails_with(1)
+        .says("discard all later changes")
+        .says("may not match app_log");
+    host.wharfie(&format!("--dry-run {restore} -y")).succeeds();
+    host.wharfie(&format!("{restore} -y --fence"))
+        .fails_with(1)
+        .says("is available");
+    host.wharfie("volume restore --at 48h -y app_data")
+        .fails_with(1)
+        .says("the oldest snapshot");
+    host.wharfie(&format!("{restore} --into copy")).succeeds();
+    assert_eq!(
+        fs::read_to_string(host.path("data/volumes/copy/_data/word")).unwrap(),
+        "saved\n"
+    );
+    host.wharfie(WORD).says("newer");
+    host.wharfie(&format!("{restore} app_log -y")).succeeds();
+    host.wharfie(WORD).says("saved");
+    assert_eq!(host.exec("app", "db", describe).stdout, before);
+
+    host.wharfie("-p app down -v").succeeds();
+    host.wharfie("volume snapshots app_data").says(&id);
+    eventually("the local copies are deleted", || {
+        fs::read_dir(host.path("data/snapshots/mirrors"))
+            .unwrap()
+            .next()
+            .map_or(Ok(()), |it| Err(format!("{it:?}")))
+    });
+}
+
+#[test]
+fn a_broken_repository_is_reported_and_changes_nothing() {
+    let (storage, host) = (Storage::new(), Host::new());
+    storage.set_repository(&host).succeeds();
+    host.compose("app", &FILE.replace("1h", "1h, verify: 2s"), "up -d")
+        .succeeds();
+    save(&host);
+    let pid = host.state("app-db-1").pid;
+    fs::write(storage.path("passphrase"), "wrong").unwrap();
+    storage
+        .set_repository(&host)
+        .fails_with(1)
+        .says("wrong password");
+    fs::rename(storage.path("repository/data"), storage.path("away")).unwrap();
+    host.wharfie("volume restore --at latest -y app_data app_log")
+        .fails_with(1);
+    fs::rename(storage.path("repository/config"), storage.path("config")).unwrap();
+    host.wharfie("volume snapshot app_data").fails_with(1);
+    host.wharfie("volume ls")
+        .says("the last backup of volume app_data failed");
+    wait_for(&host, "volume ls", "the last trial restore of volume");
+    host.wharfie(WORD).says("newer");
+    assert_eq!(host.state("app-db-1").pid, pid);
+    host.wharfie("-p app down -v").succeeds();
+}
+
+#[test]
+fn a_lost_host_is_replaced_from_its_snapshot_and_keeps_its_newer_data() {
+    let storage = Storage::new();
+    let cluster = on_worker(&storage, "restore");
+    let host = cluster.host(0);
+    host.wharfie("-p app plan --without node1")
+        .says("would be lost");
+    cluster.isolate(1);
+    wait_for(
+        host,
+        "-p app rollout history",
+        "volume app_data was restored",
+    );
+    assert_eq!(cluster.pid_of(1, "app-db-1"), None);
+    wait_for(host, WORD, "saved");
+    cluster.heal();
+    let aside = host
+        .wharfie("volume ls -q -f label=wharfie.set-aside-from=app_data")
+        .stdout;
+    let word = cluster
+        .host(1)
+        .path(&format!("data/volumes/{}/_data/word", aside.trim()));
+    assert_eq!(
+        eventually("the data is set aside", || fs::read_to_string(&word)
+            .map_err(|it| it.to_string())),
+        "newer\n"
+    );
+    host.wharfie(WORD).says("saved");
+    host.wharfie("-p app down -v").succeeds();
+    assert!(word.exists());
+}
+
+#[test]
+fn one_command_restores_the_volumes_of_a_dead_host() {
+    let storage = Storage::new();
+    let mut cluster = on_worker(&storage, "wait");
+    cluster.power_off(1);
+    let (host, restore) = (
+        cluster.host(0),
+        "volume restore --at latest --fence app_data app_log",
+    );
+    wait_for(host, "-p app why db", restore);
+    host.wharfie(&restore.replace(" --fence", ""))
+        .fails_with(1)
+        .says("is not fenced");
+    host.wharfie(restore).succeeds();
+    wait_for(host, WORD, "saved");
+    host.wharfie("-p app down -v").succeeds();
+}
+
+#[test]
+fn the_passphrase_brings_a_cluster_back_on_an_empty_host() {
+    let storage = Storage::new();
+    let images = storage.path("images.tar");
+    on_worker(&storage, "restore")
+        .host(0)
+        .wharfie(&format!("image save -o {images} busybox:1.35"))
+        .succeeds();
+    let cluster = Cluster::nodes(1);
+    let host = cluster.host(0);
+    host.wharfie(&format!("image load -i {images}")).succeeds();
+    let (repository, passphrase) = (storage.path("repository"), storage.path("passphrase"));
+    host.wharfie(&format!("cluster restore --repository {repository} --passphrase-file {passphrase} --without-workers --advertise-addr 10.77.0.1")).succeeds().never_says("no node has");
+    wait_for(host, WORD, "saved");
+    host.wharfie("-p app down -v").succeeds();
+}

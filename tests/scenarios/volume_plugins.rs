@@ -1,0 +1,81 @@
+//! Docker's volume plugins, tested with `rclone serve docker`.
+
+use std::fs;
+
+use crate::support::machine::Part;
+use crate::support::storage::{Server, Storage};
+use crate::support::{Host, eventually};
+
+const SOCKET: &str = "/run/docker/plugins/rclone.sock";
+
+fn volumes(host: &Host) -> String {
+    host.shell(&format!(
+        "curl -s --unix-socket {SOCKET} -d '{{}}' http://plugin/VolumeDriver.List"
+    ))
+    .stdout
+}
+
+fn start_plugin(host: &Host, storage: &Storage) -> Server {
+    let (base, cache) = (storage.path("mount"), storage.path("cache"));
+    let server = Server::start(
+        host,
+        &format!(
+            "rclone serve docker --base-dir {base} --cache-dir {cache} --socket-addr {SOCKET} --no-spec"
+        ),
+    );
+    eventually("the plugin answers", || {
+        volumes(host)
+            .contains("Volumes")
+            .then_some(())
+            .ok_or_else(String::new)
+    });
+    server
+}
+
+#[test]
+fn a_plugin_keeps_no_mount_after_a_crash_of_the_node() {
+    let (storage, mut host) = (Storage::new(), Host::new());
+    let (files, mount) = (storage.path("files"), storage.path("mount/app_data"));
+    host.shell("mount -t tmpfs none /run && mkdir -p /run/docker/plugins")
+        .succeeds();
+    host.may_change(Part::Mounts, &mount);
+    let file = format!(
+        "
+services:
+  db: {{image: 'busybox:1.35', init: true, command: sleep 1000, volumes: ['data:/data']}}
+volumes:
+  data: {{driver: rclone, driver_opts: {{type: local, path: {files}}}}}
+"
+    );
+    host.compose("app", &file, "up -d")
+        .fails_with(1)
+        .says("plugin \"rclone\" not found");
+    let plugin = start_plugin(&host, &storage);
+    host.compose("app", &file, "up -d").succeeds();
+    host.exec("app", "db", "echo kept >/data/word").succeeds();
+    host.wharfie("volume ls").says("rclone");
+
+    let pid = host.state("app-db-1").pid;
+    host.kill_agent();
+    host.shell(&format!("kill -9 {pid}")).succeeds();
+    host.start_agent();
+    eventually("the plugin has unmounted it", || {
+        (host.run("mountpoint", &[&mount]).code != 0)
+            .then_some(())
+            .ok_or_else(|| volumes(&host))
+    });
+
+    drop(plugin);
+    host.wharfie("-p app start")
+        .fails_with(1)
+        .says("cannot reach plugin");
+    let _plugin = start_plugin(&host, &storage);
+    host.compose("app", &file, "up -d").succeeds();
+    host.exec("app", "db", "cat /data/word").says("kept");
+    host.wharfie("-p app down -v").succeeds();
+    assert!(!volumes(&host).contains("app_data"));
+    assert_eq!(
+        fs::read_to_string(format!("{files}/word")).unwrap(),
+        "kept\n"
+    );
+}
