@@ -115,7 +115,7 @@ pub(crate) fn inject(world: &mut World) -> Result<(), String> {
     start(world, fault, duration)
 }
 
-fn start(world: &mut World, fault: Fault, duration: u64) -> Result<(), String> {
+pub(crate) fn start(world: &mut World, fault: Fault, duration: u64) -> Result<(), String> {
     world.log(format!("{fault:?} for {} ms", duration / MILLI));
     match &fault {
         Fault::Crash { host } => world.crash(*host),

@@ -182,6 +182,11 @@ impl Machine {
         }
     }
 
+    /// Kills a container, as its shim does.
+    pub(crate) fn kill(&self, id: &ContainerId, now: Timestamp) {
+        self.state().end_container(id, 137, now);
+    }
+
     pub(crate) fn make_reliable(&self) {
         self.state().is_reliable = true;
     }

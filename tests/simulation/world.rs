@@ -12,6 +12,7 @@
 
 mod clients;
 mod hosts;
+mod leases;
 mod network;
 mod observers;
 

@@ -19,7 +19,7 @@ top=$(realpath "$support/../../..")
 guest_dir=${WHARFIE_GUEST:-$top/target/guest}
 . "$support/checks.sh"
 
-guest_packages=systemd-sysv,libpam-systemd,dbus,dbus-user-session,slirp4netns,uidmap,udev,kmod,procps,iproute2,iptables,nftables,curl,busybox-static,ca-certificates,apparmor,apparmor-utils,ufw,firewalld,network-manager,systemd-resolved,docker.io,linux-image-amd64,initramfs-tools
+guest_packages=systemd-sysv,libpam-systemd,dbus,dbus-user-session,slirp4netns,uidmap,udev,kmod,procps,iproute2,iptables,nftables,curl,busybox-static,ca-certificates,apparmor,apparmor-utils,ufw,firewalld,network-manager,systemd-resolved,docker.io,nfs-kernel-server,linux-image-amd64,initramfs-tools
 
 # The machine runs every script that appears in /share as N.sh.
 guest_runner() {
@@ -74,7 +74,7 @@ UNIT
     printf '[Manager]\nDefaultTimeoutStopSec=15s\n' >"$root/etc/systemd/system.conf.d/patience.conf"
     chroot "$root" useradd --create-home --shell /bin/bash ann
     # Each script enables the service that it tests.
-    chroot "$root" systemctl disable ufw firewalld NetworkManager NetworkManager-wait-online systemd-networkd systemd-resolved docker docker.socket containerd \
+    chroot "$root" systemctl disable ufw firewalld NetworkManager NetworkManager-wait-online systemd-networkd systemd-resolved docker docker.socket containerd nfs-server \
         >/dev/null 2>&1 || true
     chroot "$root" systemctl enable guest-runner >/dev/null 2>&1
     mke2fs -q -t ext4 -d "$root" "$guest_dir/disk.new" 4G

@@ -73,7 +73,7 @@ fn vary_container(choices: &mut Choices, name: &str, spec: &mut ContainerSpec, s
         pre_stop, resources, devices, vendor_devices, ipc, pid,
         // The machines have no registry and no project directory.
         pull_policy: _, pin: _, mount_pins: _, bind_copies: _,
-        // The machines have no shared storage: see the scheduler's `reconcile/tests/fencing.rs`.
+        // The machines have no shared storage: see `world/leases.rs`.
         shared_binds: _, on_node_loss: _,
         // These only replace the containers, like another image.
         entrypoint: _, command: _, environment: _, working_dir: _, user: _, group_add: _,

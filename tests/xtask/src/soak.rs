@@ -53,6 +53,8 @@ enum Suite {
     Bystanders,
     /// Simulated clusters
     Simulation,
+    /// Simulated failovers of a container with a lease
+    Leases,
     /// Coverage-guided fuzzing of the parsers
     Fuzz,
 }
@@ -61,7 +63,7 @@ impl Suite {
     /// Returns the suite's part of the time, relative to the others.
     fn weight(self) -> u64 {
         match self {
-            Self::ComposeFiles | Self::Container => 1,
+            Self::ComposeFiles | Self::Container | Self::Leases => 1,
             Self::Build | Self::Bystanders | Self::Fuzz => 2,
             Self::Compose | Self::Programs | Self::Storage => 3,
             Self::Chaos | Self::Simulation => 5,
@@ -80,12 +82,16 @@ impl Suite {
             Self::Programs => ("programs", "guarantees_hold"),
             Self::Bystanders => ("programs", "bystanders::are_left_alone"),
             Self::Simulation => ("simulation", "all_invariants_hold_under_faults"),
+            Self::Leases => (
+                "simulation",
+                "world::leases::a_writer_with_a_lease_never_runs_twice",
+            ),
             Self::Fuzz => return None,
         })
     }
 
     fn runs_the_binary(self) -> bool {
-        !matches!(self, Self::Simulation | Self::Fuzz)
+        !matches!(self, Self::Simulation | Self::Leases | Self::Fuzz)
     }
 
     fn needs_docker_compose(self) -> bool {

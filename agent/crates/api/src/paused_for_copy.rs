@@ -50,7 +50,7 @@ pub(crate) async fn pause(
     };
     resume(context, container).await;
     match error {
-        ContainerError::NotRunning { .. } => Ok(false),
+        ContainerError::NotRunning { .. } | ContainerError::Unknown { .. } => Ok(false),
         error => Err(error.into()),
     }
 }

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use scheduler::backups::failover::SET_ASIDE_LABEL;
 use scheduler::control_plane::command::{RunningContainers, Volumes};
 use scheduler::state::State;
 use wharfie_api_types::docker::usage::{
@@ -202,6 +203,8 @@ async fn unused_volumes(
     rows.retain(|name, row| {
         (row.is_anonymous() || include_named)
             && is_local(name)
+            // No user has created it, and it may have the only copy of some writes.
+            && !row.spec.labels.contains_key(SET_ASIDE_LABEL)
             && !vol::is_used(&state, name)
             && filters.match_labels(&row.spec.labels)
     });

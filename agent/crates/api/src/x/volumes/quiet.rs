@@ -7,6 +7,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use wharfie_api_types::x::host::ContainerHooks;
 use wharfie_model::id::ContainerId;
+use wharfie_runtime::ContainerError;
 use wharfie_sys::tasks;
 
 use super::hooks::DueHooks;
@@ -51,8 +52,13 @@ impl Quiet {
         pause: Pause,
     ) -> Result<Self, EngineError> {
         for container in containers {
+            let is_paused = match self.context.containers.is_paused(&container) {
+                // It has not been created yet.
+                Err(ContainerError::Unknown { .. }) => continue,
+                result => result?,
+            };
             // A container that the user paused stays paused.
-            if self.context.containers.is_paused(&container)? {
+            if is_paused {
                 self.watched.push(container);
                 continue;
             }
