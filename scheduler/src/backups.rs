@@ -49,6 +49,19 @@ pub fn series(state: &State, names: &[String]) -> BTreeMap<String, Timestamp> {
         .collect()
 }
 
+/// Makes a cluster that is restored from this state ignore the snapshots after a time.
+pub fn limit_inheritance(state: &mut State, until: Option<Timestamp>) {
+    let volumes = state.volumes.values().filter(|it| it.spec.backup.is_some());
+    for mut volume in Vec::from_iter(volumes.cloned()) {
+        let status = BackupStatus {
+            inherited_until: until,
+            ..volume.backup_status()
+        };
+        Arc::make_mut(&mut volume).backups = Some(status);
+        state.volumes.insert(volume.spec.name.clone(), volume);
+    }
+}
+
 /// Groups volumes into snapshots. Each includes the other volumes with a policy that its containers write to.
 pub fn groups(state: &State, volumes: &[String]) -> Vec<Vec<String>> {
     let rows = state
@@ -108,6 +121,7 @@ fn is_due(state: &State, volume: &Volume, now: Timestamp) -> bool {
             || has_passed(policy.every, status.series, now);
     };
     has_passed(policy.every, latest.at, now)
+        || status.errors.contains_key(&BackupStep::Snapshot)
         || status
             .restored_at
             .is_some_and(|at| latest.at < at && at <= now)

@@ -30,6 +30,7 @@ use wharfie_model::time::Timestamp;
 
 pub use self::details::ServiceDetails;
 use crate::backups::failover;
+use crate::reconcile::fencing;
 use crate::reconcile::gate::{Gate, gate_of_task};
 use crate::reconcile::place::{self, Avoidance, AvoidedNodes};
 use crate::reconcile::restart;
@@ -333,7 +334,10 @@ fn waiting_container(state: &State, task: &Task) -> Waiting {
         }
         Some(_) | None => {
             let cause = restart.as_ref().map(|restart| restart.cause.clone());
-            let reason = cause.unwrap_or_else(|| status.reason.clone());
+            let rival = || fencing::rival(state, task).filter(|_| status.state <= TaskState::Ready);
+            let reason = cause
+                .or_else(rival)
+                .unwrap_or_else(|| status.reason.clone());
             (status.state, status.at, reason)
         }
     };

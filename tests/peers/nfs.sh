@@ -7,7 +7,10 @@ cp "$support/failover.sh" "$share/failover"
 
 guest <<'DONE'
 . /share/failover
+modprobe -a overlay vxlan nf_tables nft_ct nft_nat nft_masq nft_chain_nat nfsv4
 make_cluster /share/box.tar
+# An emulated CPU misses heartbeats.
+works "the heartbeat is slower" on 1 wharfie cluster update --dispatcher-heartbeat 5s
 mkdir /export
 echo '/export *(rw,sync,no_root_squash,no_subtree_check,fsid=0)' >/etc/exports
 printf '[nfsd]\ngrace-time=10\nlease-time=10\n' >/etc/nfs.conf

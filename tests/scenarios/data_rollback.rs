@@ -62,3 +62,29 @@ fn an_update_is_undone_with_its_data_even_after_failed_repairs() {
     assert_eq!(content(), "v1\nlater\n");
     host.wharfie("-p shop down -v").succeeds();
 }
+
+#[test]
+fn a_service_that_the_file_no_longer_has_comes_back() {
+    let host = Host::new();
+    let extra = "services:\n  extra: {image: 'busybox:1.35', init: true, command: sleep 1000, depends_on: [app]}";
+    host.compose(
+        "shop",
+        &FILE.replace("VERSION", "v1").replace("services:", extra),
+        "up -d",
+    )
+    .succeeds();
+    let run = |words| host.compose("shop", &FILE.replace("VERSION", "v2"), words);
+    run("up -d --remove-orphans").succeeds();
+    run("run -d --no-deps --name shell app").succeeds();
+    run("rollback --with-data -y")
+        .fails_with(1)
+        .says("container shell")
+        .never_says("Stopp");
+    host.wharfie("container rm -f shell").succeeds();
+    run("rollback --with-data -y")
+        .succeeds()
+        .never_says("does not start");
+    host.exec("shop", "extra", "true").succeeds();
+    assert_eq!(host.exec("shop", "app", "cat /data/schema").stdout, "v1\n");
+    host.wharfie("-p shop down -v").succeeds();
+}

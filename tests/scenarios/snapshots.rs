@@ -193,15 +193,47 @@ fn one_command_restores_the_volumes_of_a_dead_host() {
 fn the_passphrase_brings_a_cluster_back_on_an_empty_host() {
     let storage = Storage::new();
     let images = storage.path("images.tar");
-    on_worker(&storage, "restore")
-        .host(0)
-        .wharfie(&format!("image save -o {images} busybox:1.35"))
+    let lost = on_worker(&storage, "restore");
+    let host = lost.host(0);
+    host.wharfie(&format!("image save -o {images} busybox:1.35"))
         .succeeds();
+    let at = host.shell("printf %s $(date -u +%FT%TZ); sleep 1").stdout;
+    host.wharfie("volume snapshot app_data").succeeds();
+    drop(lost);
     let cluster = Cluster::nodes(1);
     let host = cluster.host(0);
     host.wharfie(&format!("image load -i {images}")).succeeds();
     let (repository, passphrase) = (storage.path("repository"), storage.path("passphrase"));
-    host.wharfie(&format!("cluster restore --repository {repository} --passphrase-file {passphrase} --without-workers --advertise-addr 10.77.0.1")).succeeds().never_says("no node has");
+    host.wharfie(&format!("cluster restore --repository {repository} --passphrase-file {passphrase} --at {at} --without-workers --advertise-addr 10.77.0.1")).succeeds().never_says("no node has");
+    wait_for(host, WORD, "saved");
+    host.wharfie("-p app down -v").succeeds();
+}
+
+#[test]
+fn a_failover_does_not_bring_back_what_a_restore_has_discarded() {
+    let storage = Storage::new();
+    let mut cluster = on_worker(&storage, "wait");
+    let host = cluster.host(0);
+    let good = host.wharfie("volume snapshots -q app_data").stdout;
+    host.wharfie("volume snapshot app_data").succeeds();
+    // No snapshot succeeds on this node from now on.
+    let repository = storage.path("repository");
+    cluster
+        .host(1)
+        .shell(&format!("mount --bind -o ro {repository} {repository}"))
+        .succeeds();
+    host.wharfie(&format!(
+        "volume restore -y --at {} app_data app_log",
+        good.lines().next().unwrap()
+    ))
+    .succeeds();
+    cluster.power_off(1);
+    let (host, restore) = (
+        cluster.host(0),
+        "volume restore --at latest --fence app_data app_log",
+    );
+    wait_for(host, "-p app why db", restore);
+    host.wharfie(restore).succeeds();
     wait_for(host, WORD, "saved");
     host.wharfie("-p app down -v").succeeds();
 }

@@ -2,9 +2,10 @@
 
 use std::fs;
 
+use crate::support::cluster::Cluster;
 use crate::support::machine::Part;
 use crate::support::storage::{Server, Storage};
-use crate::support::{Host, eventually};
+use crate::support::{Host, eventually, root};
 
 const SOCKET: &str = "/run/docker/plugins/rclone.sock";
 
@@ -78,4 +79,67 @@ volumes:
         fs::read_to_string(format!("{files}/word")).unwrap(),
         "kept\n"
     );
+}
+
+#[test]
+fn a_disk_is_unmounted_on_one_node_before_it_is_mounted_on_the_next() {
+    let (storage, mut cluster) = (Storage::new(), Cluster::of(1, 2));
+    let _plugins = [0, 1, 2].map(|index| {
+        let host = cluster.host(index);
+        host.shell("mount -t tmpfs none /run && mkdir -p /run/docker/plugins")
+            .succeeds();
+        let server = Server::start(
+            host,
+            &format!(
+                "python3 {}/tests/scenarios/volume_plugins/disk.py {}",
+                root().display(),
+                storage.path("")
+            ),
+        );
+        host.shell("until test -S /run/docker/plugins/disk.sock; do sleep 0.1; done")
+            .succeeds();
+        server
+    });
+    let file = "
+services:
+  db:
+    image: busybox:1.35
+    init: true
+    command: sleep 1000
+    volumes: ['data:/data', {type: volume, source: data, target: /part, volume: {subpath: part}}]
+    deploy: {placement: {constraints: [node.hostname == NODE]}}
+volumes:
+  data: {driver: disk}
+";
+    let (host, exists) = (cluster.host(0), |name| {
+        fs::exists(storage.path(name)).unwrap()
+    });
+    fs::create_dir(storage.path("files/part")).unwrap();
+    for node in ["node1", "node2"] {
+        host.compose("app", &file.replace("NODE", node), "up -d")
+            .succeeds();
+        host.exec("app", "db", &format!("echo {node} >>/part/log"))
+            .succeeds();
+    }
+    host.exec("app", "db", "cat /data/part/log")
+        .says("node1\nnode2");
+    assert!(!exists("conflict"));
+
+    fs::write(storage.path("busy"), "").unwrap();
+    host.wharfie("-p app down").succeeds();
+    fs::remove_file(storage.path("busy")).unwrap();
+    eventually("the unmount is retried", || {
+        (!exists("holder")).then_some(()).ok_or_else(String::new)
+    });
+    cluster.kill(1);
+    eventually("the node is down", || {
+        cluster
+            .host(0)
+            .wharfie("node ls")
+            .stdout
+            .contains("Down")
+            .then_some(())
+            .ok_or_else(String::new)
+    });
+    cluster.host(0).wharfie("volume rm app_data").succeeds();
 }

@@ -10,11 +10,13 @@ use std::sync::Arc;
 use wharfie_model::backup::LocalSnapshot;
 use wharfie_model::deployment::{Deployment, DeploymentOutcome};
 use wharfie_model::stack::Stack;
+use wharfie_model::task::Task;
 use wharfie_model::time::Timestamp;
 use wharfie_model::volume::Volume;
 
 use crate::control_plane::command::{Command, DeployOptions, Reply};
 use crate::control_plane::{CommandError, execute, history};
+use crate::reconcile::volume_copies;
 use crate::state::draft::IdGenerator;
 use crate::state::{Change, Draft, State};
 
@@ -112,11 +114,9 @@ pub fn rollback_target(
     stack: &str,
     to: Option<u64>,
 ) -> Result<RollbackTarget, CommandError> {
-    let refusal = |problem: String| {
-        CommandError::DataProtection {
+    let refusal = |problem: String| CommandError::DataProtection {
         problem,
-        remedy: "Roll back without `--with-data`. If the volumes have backups, `wharfie volume restore --at TIME` restores one.".into(),
-    }
+        remedy: alternatives(state, stack),
     };
     if volumes(state, stack).next().is_none() {
         return Err(refusal(format!(
@@ -129,8 +129,12 @@ pub fn rollback_target(
         to,
         by: String::new(),
     };
-    let (_, Reply::RolledBack { deployment, .. }) = preview(state, command)? else {
-        return Err(refusal("no earlier deployment has completed".into()));
+    let deployment = match preview(state, command) {
+        Ok((_, Reply::RolledBack { deployment, .. })) => deployment,
+        Ok(_) | Err(CommandError::UnknownDeployment { number: None, .. }) => {
+            return Err(refusal("there is no earlier completed deployment".into()));
+        }
+        Err(error) => return Err(error),
     };
     let undone = history::deployments(state, stack)
         .find(|it| it.number > deployment && !it.changed.is_empty());
@@ -149,7 +153,48 @@ pub fn rollback_target(
             )));
         }
     }
+    check_stoppable(state, stack)?;
     Ok(RollbackTarget { deployment, undone })
+}
+
+fn alternatives(state: &State, stack: &str) -> String {
+    let with_snapshots = history::deployments(state, stack).filter(|it| !it.snapshots.is_empty());
+    match Vec::from_iter(with_snapshots.map(|it| format!("`--to {}`", it.number.saturating_sub(1)))).join(", ") {
+        none if none.is_empty() => "Roll back without `--with-data`. If the volumes have backups, use `wharfie volume restore --at TIME`.".into(),
+        targets => format!("There are snapshots for {targets}."),
+    }
+}
+
+/// Finds what would otherwise fail only after the stack has been stopped.
+fn check_stoppable(state: &State, stack: &str) -> Result<(), CommandError> {
+    let is_outside = |task: &Task| {
+        state
+            .service_of(task)
+            .is_some_and(|it| it.is_standalone() || it.stack.as_deref() != Some(stack))
+    };
+    let mut users = volumes(state, stack).flat_map(|it| volume_copies::users(state, &it.spec.name));
+    users
+        .find(|it| is_outside(it) && volume_copies::must_finish(state, it))
+        .map_or(Ok(()), |task| {
+            Err(CommandError::DataProtection {
+                problem: format!("container {} is using the data", task.name),
+                remedy: "Wait for it to exit, or stop it.".into(),
+            })
+        })
+}
+
+/// Warns about volumes that have data, but no deployment to return to.
+pub fn warnings(state: &State, stack: &str) -> Vec<String> {
+    let unprotected = volumes(state, stack)
+        .filter(|it| it.is_created && history::deployments(state, stack).next().is_none());
+    unprotected
+        .map(|it| {
+            format!(
+                "volume {} gets no snapshot, because there is nothing to roll back to after `down`",
+                it.spec.name
+            )
+        })
+        .collect()
 }
 
 fn volumes<'a>(state: &'a State, stack: &'a str) -> impl Iterator<Item = &'a Arc<Volume>> {

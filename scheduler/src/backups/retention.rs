@@ -36,6 +36,7 @@ pub fn expired<'a>(state: &State, snapshots: &'a [Snapshot]) -> Vec<&'a str> {
                 .chain(&status.latest)
                 .map(|it| it.id.as_str()),
         );
+        kept.extend(status.restored_from.as_deref());
         // With this one, a user can undo a restore.
         let before_restore = own.iter().find(|it| Some(it.at) < status.restored_at);
         kept.extend(before_restore.map(|it| it.id.as_str()));

@@ -369,8 +369,11 @@ pub enum BackupEvent {
     /// The snapshot with this ID has passed a trial restore.
     Verified(String),
     Pruned,
-    /// Holds a sentence for the stack's history.
-    Restored(String),
+    Restored {
+        snapshot: Option<String>,
+        /// A sentence for the stack's history.
+        note: String,
+    },
     Failed(BackupStep, String),
 }
 

@@ -28,6 +28,7 @@ use crate::state::{Change, Draft, State, is_on_node};
 
 pub(super) fn pass(draft: &mut Draft<'_>) {
     data::shared::release_nodes(draft);
+    data::shared::skip_down_nodes(draft);
     let unavailable: Vec<NodeId> = draft.state().unavailable_nodes().cloned().collect();
     for id in unavailable {
         let tasks: Vec<Arc<Task>> = draft.state().node_tasks(&id).cloned().collect();

@@ -368,6 +368,7 @@ pub(crate) fn finish(draft: &mut Draft<'_>, volume: &Volume) {
     let target = volume.copy.take().and_then(|copy| copy.to);
     if let Some(backups) = volume.backups.as_mut().filter(|_| following.is_none()) {
         backups.restored_at = Some(draft.now);
+        backups.restored_from = None;
         backups.errors.remove(&BackupStep::Restore);
     }
     let Some(node) = target.filter(|node| volume.node.as_ref() != Some(node)) else {

@@ -24,6 +24,7 @@ use wharfie_model::task::{DesiredState, Task, TaskState};
 use super::{ContainerStatus, ResourceStatus, ServicePhase, ServiceStatus, StackStatus};
 use crate::assignment::joined_containers;
 use crate::backups::failover;
+use crate::reconcile::fencing;
 use crate::reconcile::gate::{self, Gate, gate_of_task};
 use crate::reconcile::restart::{self, is_final};
 use crate::reconcile::{data, network_users, rolling_restart, rollout, slot};
@@ -285,8 +286,11 @@ fn is_suspended(state: &State, service: &Service, task: &Task) -> bool {
 /// Returns the reason why a task is waiting for its node: the node is down, and the container could
 /// not be replaced elsewhere.
 fn unavailable_data(state: &State, service: &Service, task: &Task) -> Option<String> {
+    if task.desired > DesiredState::Running {
+        return fencing::awaited(state, task).filter(|_| is_on_down_node(state, task));
+    }
     let is_movable = !service.is_on_each_node() && !service.is_standalone();
-    if !is_movable || task.desired > DesiredState::Running || task.status.state.is_terminal() {
+    if !is_movable || task.status.state.is_terminal() {
         return None;
     }
     let node = state.nodes.get(task.node.as_ref()?)?;

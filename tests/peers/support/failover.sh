@@ -44,7 +44,7 @@ services:
     image: box:1
     init: true
     hostname: "{{.Node.Hostname}}"
-    command: sh -c 'while hostname >>/data/log; do sleep 0.5; done'
+    command: sh -c 'while hostname >>/data/log; do sleep 1; done'
     volumes: [data:/data]
     deploy: {placement: {constraints: [node.role == worker]}}
     x-wharfie: {on_node_loss: replace}
@@ -54,6 +54,7 @@ FILE
     works "up" app -f "$work/compose.yaml" up -d
     local first second
     first=$(app ps --format '{{.Node}}' | tr -dc 0-9)
+    [ -n "$first" ] || { fail "it runs"; return; }
     second=$((5 - first))
     soon "it writes" has_written "host$first"
     kill -STOP "${agents[first]}"

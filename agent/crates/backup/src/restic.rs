@@ -60,13 +60,12 @@ impl Restic {
 
     /// Like [`Self::id`], but creates a missing repository.
     pub async fn open_or_create(&self) -> Result<String> {
-        match self.id().await {
-            // restic refuses to overwrite a repository that it merely could not read.
-            Err(error) if error.says("unable to open config file") => {
-                self.write(&["init"], &[]).await?;
-                self.id().await
-            }
-            result => result,
+        // restic never overwrites a repository. Reading first would not do: 0.18 keeps retrying a missing bucket.
+        match self.write(&["init"], &[]).await {
+            Err(error @ ResticError::Stalled(_)) => Err(error),
+            // The credentials may not allow creating one.
+            Err(error) if !error.says("already") => self.id().await.map_err(|_| error),
+            Ok(_) | Err(_) => self.id().await,
         }
     }
 

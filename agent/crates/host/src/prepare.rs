@@ -349,6 +349,12 @@ impl LinuxHost {
         {
             volumes.ensure(spec, self.drivers.clock.date()).await?;
         }
+        if let Some(path) = volumes
+            .defer_mount(&run.task.container, name, subpath)
+            .await?
+        {
+            return Ok(volume_source(path));
+        }
         self.attach(name, subpath, fill, target).await
     }
 
@@ -383,12 +389,7 @@ impl LinuxHost {
         if let Some(layers) = fill {
             volumes.populate(name, layers, target).await?;
         }
-        Ok(ResolvedSource::Host {
-            path,
-            recursive: true,
-            writable_below: false,
-            propagation: None,
-        })
+        Ok(volume_source(path))
     }
 
     /// Mounts secrets and configs, which are files on a tmpfs.
@@ -805,4 +806,13 @@ async fn cgroup(parent: &Path, chosen: Option<&str>, id: &ContainerId) -> PathBu
         None => parent.to_owned(),
     };
     parent.join(id.as_str())
+}
+
+fn volume_source(path: PathBuf) -> ResolvedSource {
+    ResolvedSource::Host {
+        path,
+        recursive: true,
+        writable_below: false,
+        propagation: None,
+    }
 }

@@ -460,6 +460,16 @@ impl Volumes {
             self.rename(&former, &name)?;
         }
         match self.read_or_restore(&name) {
+            // This node was down when an earlier volume with the name was removed. It has none of its data.
+            Ok(existing)
+                if existing.spec.is_shared()
+                    && !existing.spec.has_same_storage(&stored.spec)
+                    && self.is_detached(&name)? =>
+            {
+                let record = self.plugin_file(&name);
+                if_exists::found(fs::remove_file(&record)).map_err(io_error("remove", &record))?;
+                self.write(&stored)?;
+            }
             Ok(existing) if !existing.spec.has_same_storage(&stored.spec) => {
                 return Err(VolumeError::OptionsDiffer { name });
             }

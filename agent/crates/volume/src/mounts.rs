@@ -75,9 +75,10 @@ fn run_helper(options: &MountOptions, data: &Path) -> io::Result<()> {
         return Ok(());
     }
     let text = String::from_utf8_lossy(&[output.stderr, output.stdout].concat()).into_owned();
-    Err(io::Error::other(
-        Vec::from_iter(text.split_whitespace()).join(" "),
-    ))
+    let text = Vec::from_iter(text.split_whitespace()).join(" ");
+    Err(io::Error::other(format!(
+        "{text} (see /var/log/glusterfs on the node)"
+    )))
 }
 
 /// Returns whether the source of a bind mount is known to be another file by now. Containers overlap

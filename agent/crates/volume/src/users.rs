@@ -5,26 +5,33 @@
 //! nothing is unmounted until [`Volumes::detach_all_unused`] confirms that they are registered.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use wharfie_model::id::ContainerId;
 use wharfie_sys::error_chain::ErrorChain;
 use wharfie_sys::tasks;
 
 use super::options::MountOptions;
+use super::plugin::Plugin;
 use super::{VolumeError, Volumes, mounts};
 
 /// How long a container's release waits. An unmount that waits for a server continues afterwards.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The same for a plugin, which may have to detach a disk before another host can have it.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct Users {
     containers: BTreeMap<ContainerId, BTreeSet<String>>,
     /// The volume of each [`MountGuard`].
     guards: Vec<String>,
+    /// The volumes whose unmount is about to be retried.
+    retries: BTreeSet<String>,
     is_complete: bool,
 }
 
@@ -74,6 +81,32 @@ impl Volumes {
         known.extend(names.into_iter().map(str::to_owned));
     }
 
+    /// Returns a placeholder for [`Self::attach`] if a container must not mount the volume before it starts: a
+    /// plugin may attach its disk to only one host, where the container's predecessor still runs.
+    pub async fn defer_mount(
+        &self,
+        container: &ContainerId,
+        name: &str,
+        subpath: Option<&str>,
+    ) -> Result<Option<PathBuf>, VolumeError> {
+        let is_starting = self.users.lock().containers.contains_key(container);
+        let Some(driver) = self.shared_plugin(name).await.filter(|_| !is_starting) else {
+            return Ok(None);
+        };
+        Plugin::activate(&driver).await?;
+        Ok(Some(match subpath {
+            // Nothing is there, so `cp` fails rather than write to another directory.
+            Some(_) => self.directory(name).join("not-mounted"),
+            None => self.data_path(name),
+        }))
+    }
+
+    /// An unreadable record is reported by the next mount.
+    async fn shared_plugin(&self, name: &str) -> Option<String> {
+        let spec = self.inspect(name).await.ok()?.spec;
+        spec.plugin().filter(|_| spec.shared).map(str::to_owned)
+    }
+
     /// Returns whether a container keeps the volume's mounts in place.
     pub fn is_acquired(&self, name: &str) -> bool {
         let users = self.users.lock();
@@ -84,8 +117,12 @@ impl Volumes {
     pub async fn release(&self, container: &ContainerId) {
         let names = self.users.lock().containers.remove(container);
         for name in names.into_iter().flatten() {
+            let limit = self
+                .shared_plugin(&name)
+                .await
+                .map_or(RELEASE_TIMEOUT, |_| HANDOVER_TIMEOUT);
             // The task logs its own error.
-            let _ = timeout(RELEASE_TIMEOUT, self.detach_if_unused(name)).await;
+            let _ = timeout(limit, self.detach_if_unused(name)).await;
         }
     }
 
@@ -95,6 +132,16 @@ impl Volumes {
         self.users.lock().is_complete = true;
         for name in names {
             self.detach_if_unused(name);
+        }
+    }
+
+    fn retry_later(self, name: String) {
+        if self.users.lock().retries.insert(name.clone()) {
+            tasks::spawn(async move {
+                sleep(RETRY_DELAY).await;
+                self.users.lock().retries.remove(&name);
+                self.detach_if_unused(name);
+            });
         }
     }
 
@@ -116,6 +163,9 @@ impl Volumes {
                 Ok(()) | Err(VolumeError::NotFound { .. } | VolumeError::Interrupted) => {}
                 Err(error) => {
                     tracing::warn!(error = %ErrorChain(&error), volume = name, "cannot unmount an unused volume");
+                    if matches!(error, VolumeError::Unavailable { .. }) {
+                        volumes.retry_later(name);
+                    }
                 }
             }
         })

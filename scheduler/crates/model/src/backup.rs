@@ -101,12 +101,16 @@ pub struct BackupStatus {
     /// After `cluster restore`: the series to restore from, until this one has a snapshot. The original
     /// cluster may still be alive, so the two must not share a series.
     pub inherited: Option<Timestamp>,
+    /// After `cluster restore --at`: later snapshots of the inherited series are not wanted.
+    pub inherited_until: Option<Timestamp>,
     /// The latest snapshot, with the time of its data.
     pub latest: Option<SnapshotMark>,
     /// The latest snapshot that has passed a trial restore, with the time of the trial.
     pub verified: Option<SnapshotMark>,
     /// When a restore last replaced the data.
     pub restored_at: Option<Timestamp>,
+    /// The ID of the snapshot that this restore has used, if it is in the repository.
+    pub restored_from: Option<String>,
     /// The error of each step whose last attempt has failed.
     pub errors: BTreeMap<BackupStep, String>,
 }
@@ -128,6 +132,9 @@ impl BackupStatus {
             .unwrap_or(self.series);
         Self {
             inherited: Some(inherited),
+            inherited_until: self.inherited_until,
+            restored_at: self.restored_at,
+            restored_from: self.restored_from.clone(),
             ..Self::new(now)
         }
     }

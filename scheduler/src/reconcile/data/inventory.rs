@@ -59,7 +59,12 @@ pub(crate) fn observe(draft: &mut Draft<'_>, node: &NodeId, present: &[VolumeSpe
         let is_present = present.contains_key(volume.spec.name.as_str());
         if volume.node.as_ref() == Some(&node.id) {
             observe_home(draft, volume, node, is_present);
-        } else if !volume.is_expected_on(&node.id) && !volume.spec.is_shared() {
+        } else if volume.spec.is_shared() {
+            let mut volume = Volume::clone(volume);
+            if is_present && !volume.removing && volume.mounted_on.insert(node.id.clone()) {
+                draft.push(Change::SetVolume(Arc::new(volume)));
+            }
+        } else if !volume.is_expected_on(&node.id) {
             observe_other(draft, volume, &node.id, is_present, is_ahead);
         }
     }

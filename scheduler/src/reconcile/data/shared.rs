@@ -8,13 +8,14 @@ use std::sync::Arc;
 use wharfie_model::container::{Mount, MountSource};
 use wharfie_model::content_template::{self, is_template};
 use wharfie_model::data::Data;
+use wharfie_model::node::NodeStatus;
 use wharfie_model::service::{ServiceMode, ServiceSpec, UpdateOrder};
-use wharfie_model::task::{Task, TaskState};
+use wharfie_model::task::{DesiredState, Task, TaskState};
 
 use super::standalone::NO_STACK;
 use super::{MAX_SHARING_DEPTH, host_paths, volume_sources};
 use crate::assignment::{container_data, spec_of};
-use crate::reconcile::{gate, own_volumes, volume_copies};
+use crate::reconcile::{gate, own_volumes, slot, volume_copies};
 use crate::state::{Change, Draft, State};
 
 /// Detaches shared volumes from their nodes. An earlier release or definition has bound them.
@@ -27,6 +28,38 @@ pub(in crate::reconcile) fn release_nodes(draft: &mut Draft<'_>) {
     for mut volume in Vec::from_iter(bound.cloned()) {
         Arc::make_mut(&mut volume).release_nodes();
         draft.push(Change::SetVolume(volume));
+    }
+}
+
+/// Forgets the unused mount points of nodes that are down, so that they do not hold up a removal. A node reports them
+/// again when it returns.
+///
+/// For a plugin's volume, one node must be left to tell the plugin. A node that has been told to remove it is never
+/// forgotten, since it could later remove a new volume with the same name.
+pub(in crate::reconcile) fn skip_down_nodes(draft: &mut Draft<'_>) {
+    let volumes = draft
+        .state()
+        .volumes
+        .values()
+        .filter(|it| !it.mounted_on.is_empty());
+    for mut volume in Vec::from_iter(volumes.cloned()) {
+        let (state, mut nodes) = (draft.state(), volume.mounted_on.clone());
+        let uses_it = |task: &Arc<Task>| {
+            slot::is_live(task) && volume_copies::mounts(state, task, &volume.spec.name)
+        };
+        nodes.retain(|id| {
+            state
+                .nodes
+                .get(id)
+                .is_some_and(|it| it.status != NodeStatus::Down)
+                || state.node_tasks(id).any(uses_it)
+        });
+        if nodes != volume.mounted_on
+            && (volume.spec.plugin().is_none() || !nodes.is_empty() && !volume.removing)
+        {
+            Arc::make_mut(&mut volume).mounted_on = nodes;
+            draft.push(Change::SetVolume(volume));
+        }
     }
 }
 
@@ -77,8 +110,14 @@ pub(in crate::reconcile) fn awaited_first_user(
         .filter(|name| is_shared(state, spec, name));
     shared.find_map(|name| {
         let users = volume_copies::users(state, name);
-        let has_filled =
-            |it: &Arc<Task>| it.status.was_prepared() || it.status.state == TaskState::Ready;
+        // A plugin's volume is first mounted when a container starts.
+        let is_deferred = state.volumes.get(name)?.spec.plugin().is_some();
+        let has_filled = |it: &Arc<Task>| {
+            if is_deferred && it.desired == DesiredState::Running {
+                return it.status.state >= TaskState::Running;
+            }
+            it.status.was_prepared() || it.status.state == TaskState::Ready
+        };
         let first = users
             .iter()
             .find(|it| gate::is_live_on_ready_node(state, it))?;

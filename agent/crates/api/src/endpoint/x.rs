@@ -244,7 +244,7 @@ described_endpoints! {
         /// Restores a cluster from a backup. The node restarts.
         Restore = PUT "/x/cluster/restore",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Deny,
-            query: [listen, advertise], request: Archive, response: Json<Restored>;
+            query: [listen, advertise, until], request: Archive, response: Json<Restored>;
         /// Lists the nodes.
         ListNodes = GET "/x/nodes",
             state: Response, node: Manager, token: Allow, session: Deny, peer: Deny,

@@ -189,7 +189,7 @@ impl<W: AsyncWrite + Unpin> DigestWriter<W> {
     }
 }
 
-/// `PUT /x/cluster/restore?listen=&advertise=`
+/// `PUT /x/cluster/restore?listen=&advertise=&until=`
 pub(super) async fn restore(
     context: &Context,
     mut request: ApiRequest,
@@ -198,15 +198,24 @@ pub(super) async fn restore(
         listen: request.params.get("listen").map(str::to_owned),
         advertise: request.params.get("advertise").map(str::to_owned),
     };
+    let until = request
+        .params
+        .get("until")
+        .map(|text| {
+            time_format::parse(text, wall_time())
+                .ok_or_else(|| bad_request("`until` is not a time"))
+        })
+        .transpose()?;
     // Check this before the client sends the whole backup.
     context.membership.ensure_empty(&context.state())?;
     let input = SyncIoBridge::new(Upload::new(request.take_body()));
     let (volumes, runtime) = (context.volumes.clone(), Handle::current());
     let read = tasks::spawn_blocking(move || read(input, &volumes, &runtime));
-    let backup = read
+    let mut backup = read
         .await
         .map_err(|error| EngineError::internal(&error))?
         .map_err(|error| bad_request(ErrorChain(&error).to_string()))?;
+    scheduler::backups::limit_inheritance(&mut backup.state, until);
     let mut restored = describe(&backup);
     restored.lost = context
         .membership

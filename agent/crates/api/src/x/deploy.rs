@@ -245,6 +245,10 @@ impl Prepared {
         let keeps_orphans = options.orphans == Orphans::Keep;
         let has_routes = (stack.services.values()).any(|service| !service.routes.is_empty());
         let name = stack.name.clone();
+        warnings.extend(scheduler::backups::before_update::warnings(
+            &context.state(),
+            &name,
+        ));
         options.snapshots = before_update::take(context, &stack, &options).await?;
         let mut notes = Vec::from_iter(options.snapshots.keys().map(|name| format!("volume {name} has a snapshot from before this update, for `wharfie rollback --with-data`")));
         let command = Command::Deploy { stack, options };

@@ -1,8 +1,9 @@
 //! Mounts a plugin's volume once for all containers of this node, and binds it to the data directory.
 //!
-//! The mount ID is on disk before the plugin gets it, and stays until the plugin has answered `Unmount`.
+//! A mount ID is on disk before the plugin gets it, and stays until the plugin has confirmed `Unmount`.
 //! These functions block, and their caller holds the volume's data lock.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use nix::mount::MsFlags;
@@ -17,11 +18,23 @@ use super::{Plugin, PluginError};
 use crate::options::MountOptions;
 use crate::{VolumeError, Volumes, io_error, mounts};
 
+/// A plugin that has forgotten an ID in a restart refuses it forever, with an error like any other.
+const MAX_REFUSALS: u32 = 120;
+
 /// Exists once the plugin may know the volume.
 #[derive(Serialize, Deserialize)]
 struct Record {
     plugin: String,
-    mount_id: Option<String>,
+    /// By mount ID: how often the plugin has refused to unmount it.
+    mounts: BTreeMap<String, u32>,
+}
+
+/// A volume, and the connection to its plugin.
+struct Session<'a> {
+    volume: &'a str,
+    plugin: Plugin,
+    file: PathBuf,
+    record: Record,
 }
 
 impl Volumes {
@@ -35,27 +48,12 @@ impl Volumes {
         if mounts::is_mounted(&data)? && statfs(&data).is_ok() {
             return Ok(());
         }
-        self.unmount_from_plugin(name)?;
-        let id = hex::encode(rand::random::<[u8; 32]>());
-        let device = Handle::current().block_on(async {
-            let plugin = Plugin::activate(driver).await?;
-            self.store(name, driver, None)?;
-            if !plugin.has(name).await? {
-                plugin
-                    .call("Create", json!({"Name": name, "Opts": spec.driver_opts}))
-                    .await?;
-            }
-            self.store(name, driver, Some(id.clone()))?;
-            let answer = plugin
-                .call("Mount", json!({"Name": name, "ID": id}))
-                .await?;
-            let path = answer["Mountpoint"]
-                .as_str()
-                .filter(|it| Path::new(it).is_absolute());
-            let path =
-                path.ok_or_else(|| plugin.refusal("it has returned no mount point".into()))?;
-            Ok::<_, VolumeError>(path.to_owned())
-        })?;
+        let record = self.plugin_record(name)?.unwrap_or_else(|| Record {
+            plugin: driver.to_owned(),
+            mounts: BTreeMap::new(),
+        });
+        let device =
+            Handle::current().block_on(self.session(name, record)?.mount(&spec.driver_opts))?;
         let bind = MountOptions {
             kind: "none".into(),
             device,
@@ -67,63 +65,125 @@ impl Volumes {
 
     /// Does nothing for a volume without a recorded mount.
     pub(crate) fn unmount_from_plugin(&self, name: &str) -> Result<(), VolumeError> {
-        let Some(Record {
-            plugin,
-            mount_id: Some(id),
-        }) = self.load(name)?
-        else {
+        let Some(record) = self.plugin_record(name)?.filter(|it| !it.mounts.is_empty()) else {
             return Ok(());
         };
-        mounts::detach_below(&self.directory(name))?;
-        let runtime = Handle::current();
-        let client = runtime.block_on(Plugin::activate(&plugin))?;
-        match runtime.block_on(client.call("Unmount", json!({"Name": name, "ID": id}))) {
-            // The mount has failed, or the plugin has forgotten it in a restart.
-            Err(error @ PluginError::Refused { .. }) => {
-                tracing::warn!(%error, volume = name, "a plugin has refused to unmount a volume")
-            }
-            result => drop(result?),
-        }
-        self.store(name, &plugin, None)
+        let refusal = Handle::current().block_on(self.session(name, record)?.unmount())?;
+        refusal.map_or(Ok(()), |error| Err(error.into()))
     }
 
     pub(crate) fn remove_from_plugin(&self, name: &str) -> Result<(), VolumeError> {
-        self.unmount_from_plugin(name)?;
-        let Some(record) = self.load(name)? else {
-            return Ok(());
+        // The node that has created it in the plugin may be down.
+        let unused = || {
+            let plugin = self.read(name).ok()?.spec.plugin()?.to_owned();
+            super::names().contains(&plugin).then(|| Record {
+                plugin,
+                mounts: BTreeMap::new(),
+            })
         };
-        Handle::current().block_on(async {
-            let plugin = Plugin::activate(&record.plugin).await?;
-            // Another node may have removed it.
-            if let Err(error) = plugin.call("Remove", json!({"Name": name})).await
-                && plugin.has(name).await?
-            {
-                return Err(error.into());
-            }
-            Ok(())
+        match self.plugin_record(name)?.or_else(unused) {
+            Some(record) => Handle::current().block_on(self.session(name, record)?.remove()),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns whether neither the kernel nor a plugin has a mount of the volume.
+    pub(crate) fn is_detached(&self, name: &str) -> Result<bool, VolumeError> {
+        Ok(!mounts::is_mounted(&self.data_path(name))?
+            && self
+                .plugin_record(name)?
+                .is_none_or(|it| it.mounts.is_empty()))
+    }
+
+    /// Also removes this node's bind mounts of the volume.
+    fn session<'a>(&self, volume: &'a str, record: Record) -> Result<Session<'a>, VolumeError> {
+        mounts::detach_below(&self.directory(volume))?;
+        let plugin = Handle::current().block_on(Plugin::activate(&record.plugin))?;
+        Ok(Session {
+            volume,
+            plugin,
+            file: self.plugin_file(volume),
+            record,
         })
     }
 
-    fn load(&self, name: &str) -> Result<Option<Record>, VolumeError> {
-        let path = self.plugin_record(name);
+    fn plugin_record(&self, name: &str) -> Result<Option<Record>, VolumeError> {
+        let path = self.plugin_file(name);
         let record = std::fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
         if_exists::found(record).map_err(io_error("read", &path))
     }
 
-    fn store(&self, name: &str, plugin: &str, mount_id: Option<String>) -> Result<(), VolumeError> {
-        let (path, record) = (
-            self.plugin_record(name),
-            Record {
-                plugin: plugin.to_owned(),
-                mount_id,
-            },
-        );
-        let write = || durable::replace(&path, &serde_json::to_vec(&record)?);
-        write().map_err(io_error("write", &path))
+    pub(crate) fn plugin_file(&self, name: &str) -> PathBuf {
+        self.directory(name).join("plugin.json")
+    }
+}
+
+impl Session<'_> {
+    /// Returns the mount point.
+    async fn mount(&mut self, options: &BTreeMap<String, String>) -> Result<String, VolumeError> {
+        self.unmount().await?;
+        if !self.plugin.has(self.volume).await? {
+            self.plugin
+                .call("Create", json!({"Name": self.volume, "Opts": options}))
+                .await?;
+        }
+        let id = hex::encode(rand::random::<[u8; 32]>());
+        self.record.mounts.insert(id.clone(), 0);
+        self.save()?;
+        let answer = self
+            .plugin
+            .call("Mount", json!({"Name": self.volume, "ID": id}))
+            .await;
+        // Many plugins count mounts, so an `Unmount` would take away that of another host.
+        if let Err(PluginError::Refused { .. }) = answer {
+            self.record.mounts.remove(&id);
+            self.save()?;
+        }
+        let path = answer?["Mountpoint"]
+            .as_str()
+            .filter(|it| Path::new(it).is_absolute())
+            .map(str::to_owned);
+        Ok(path.ok_or_else(|| self.plugin.refusal("it has returned no mount point".into()))?)
     }
 
-    fn plugin_record(&self, name: &str) -> PathBuf {
-        self.directory(name).join("plugin.json")
+    /// Returns the plugin's last refusal, if any. That ID is kept for another attempt.
+    async fn unmount(&mut self) -> Result<Option<PluginError>, VolumeError> {
+        let mut refusal = None;
+        for (id, refusals) in std::mem::take(&mut self.record.mounts) {
+            match self
+                .plugin
+                .call("Unmount", json!({"Name": self.volume, "ID": id}))
+                .await
+            {
+                Err(error @ PluginError::Refused { .. }) => {
+                    self.record
+                        .mounts
+                        .extend((refusals < MAX_REFUSALS).then_some((id, refusals + 1)));
+                    refusal = Some(error);
+                }
+                result => drop(result?),
+            }
+        }
+        self.save()?;
+        Ok(refusal)
+    }
+
+    async fn remove(&mut self) -> Result<(), VolumeError> {
+        self.unmount().await?;
+        match self
+            .plugin
+            .call("Remove", json!({"Name": self.volume}))
+            .await
+        {
+            Err(error) if self.plugin.has(self.volume).await? => Err(error.into()),
+            // Another node may have removed it.
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+
+    fn save(&self) -> Result<(), VolumeError> {
+        let write = || durable::replace(&self.file, &serde_json::to_vec(&self.record)?);
+        write().map_err(io_error("write", &self.file))
     }
 }
 

@@ -23,15 +23,6 @@ pub(crate) struct Args {
 }
 
 impl Args {
-    /// Returns the arguments for `start --wait SERVICES`.
-    pub(super) fn waiting_for(services: Vec<String>) -> Self {
-        Self {
-            wait: true,
-            wait_timeout: None,
-            services,
-        }
-    }
-
     pub(crate) async fn run(self, context: &Context) -> CommandResult {
         let (target, intent) = if self.wait {
             (Goal::Healthy, Intent::UpAndWait)

@@ -119,7 +119,14 @@ fn backup_age(status: &VolumeStatus) -> String {
         .as_ref()
         .and_then(|it| it.parse::<Timestamp>().ok());
     let age = at.map_or_else(
-        || "Never".to_owned(),
+        || {
+            if status.is_lost {
+                "Not restored"
+            } else {
+                "None yet"
+            }
+            .to_owned()
+        },
         |at| format!("{} ago", output::age(at.as_second(), Timestamp::now())),
     );
     if status.is_late {

@@ -12,6 +12,7 @@ use scheduler::reconcile::data::awaited;
 use scheduler::state::State;
 use tokio::time::{Instant, sleep};
 use wharfie_model::backup::{BackupPolicy, Repository};
+use wharfie_model::time::Timestamp;
 use wharfie_sys::clock::wall_time;
 
 use super::jobs::Job;
@@ -202,6 +203,8 @@ fn digest(state: &State) -> u64 {
             it.is_created,
             status.series.as_nanos(),
             status.latest.is_some(),
+            status.restored_at.map(Timestamp::as_nanos),
+            status.restored_from,
         )
             .hash(hasher);
     }

@@ -87,13 +87,14 @@ impl RestoreArgs {
             return Ok(ExitCode::SUCCESS);
         }
         let client = context.node().await?;
-        let addresses = [
+        let options = [
             ("listen", self.listen_addr),
             ("advertise", self.advertise_addr),
+            ("until", self.repository.at.clone()),
         ];
-        let query: Vec<(&str, &str)> = addresses
+        let query: Vec<(&str, &str)> = options
             .iter()
-            .filter_map(|(name, address)| Some((*name, address.as_deref()?)))
+            .filter_map(|(name, value)| Some((*name, value.as_deref()?)))
             .collect();
         let path = url("/x/cluster/restore", &query);
         let body = backup::body_of(input)?;

@@ -13,7 +13,7 @@ use wharfie_model::backup::{CLUSTER_STATE, RepositoryAccess};
 use wharfie_model::node::Role;
 use wharfie_output as output;
 use wharfie_sys::clock::wall_time;
-use wharfie_sys::time_format::rfc3339_seconds;
+use wharfie_sys::time_format::{self, rfc3339_seconds};
 
 use crate::backup::PassphraseArgs;
 use crate::commands::repository::CredentialArgs;
@@ -27,14 +27,14 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 #[derive(Debug, clap::Args)]
 #[group(skip)]
 pub(super) struct Args {
-    /// Restore the state and the latest snapshots of its volumes from this backup repository
+    /// Restore the state and its volumes from this backup repository
     #[arg(long, value_name = "LOCATION")]
     repository: Option<String>,
     #[command(flatten)]
     credentials: CredentialArgs,
-    /// Backup of the state to use: a snapshot ID, an RFC 3339 time, or an age [default: the latest]
-    #[arg(long, value_name = "TIME")]
-    at: Option<String>,
+    /// Restore the state and the volumes as they were at this RFC 3339 time, or this long ago
+    #[arg(long, value_name = "TIME", value_parser = absolute_time)]
+    pub(super) at: Option<String>,
     /// Confirm that the workers are lost too, and restore their volumes on this host
     #[arg(long)]
     without_workers: bool,
@@ -138,9 +138,9 @@ async fn restore(client: &Client, name: &String) -> Result<(), CliError> {
         attempts += 1;
         match snapshots::send_restore(client, &request).await {
             Ok(volumes) => snapshots::print_restored(&volumes),
-            Err(_) if !lost_volumes(client).await?.contains(name) => {
-                output::line(format!("Restored volume {name}"))
-            }
+            Err(_) if !lost_volumes(client).await?.contains(name) => output::line(format!(
+                "Restored volume {name}; `wharfie rollout history` shows the time of its snapshot"
+            )),
             Err(error) if attempts == ATTEMPTS => return Err(error),
             Err(_) => {
                 tokio::time::sleep(RETRY_DELAY).await;
@@ -158,4 +158,10 @@ async fn lost_volumes(client: &Client) -> Result<Vec<String>, CliError> {
         .filter(|it| it.status.as_ref().is_some_and(|it| it.is_lost))
         .map(|it| it.name)
         .collect())
+}
+
+fn absolute_time(text: &str) -> Result<String, &'static str> {
+    time_format::parse(text, wall_time())
+        .map(rfc3339_seconds)
+        .ok_or("expected a time such as 2027-01-31T08:00:00Z, or an age such as 36h")
 }

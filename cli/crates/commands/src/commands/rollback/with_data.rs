@@ -7,21 +7,23 @@
 //! Neither version ever runs on the other's data. If the command is interrupted, the stack stays stopped,
 //! and the command can be repeated.
 
-use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 use hyper::Method;
-use scheduler::status::{ServicePhase, ServiceStatus};
+use scheduler::status::{ServicePhase, ServiceStatus, StackStatus};
 use wharfie_api_types::x::snapshot::{DataRollback, DataRollbackRequest};
 use wharfie_api_types::x::stack::ServicesRequest;
+use wharfie_client::Client;
 use wharfie_model::task::DesiredState;
+use wharfie_output as output;
 
 use super::{change_versions, check_orphans};
+use crate::commands::CommandResult;
 use crate::commands::volume::snapshots;
-use crate::commands::{CommandResult, start, stop};
 use crate::converge::{self, stack_path};
 use crate::deploy;
 use crate::error::CliError;
+use crate::progress::{Intent, StatusDiff};
 use crate::project::Context;
 
 pub(super) async fn run(context: &Context, to: Option<u64>, yes: bool) -> CommandResult {
@@ -45,7 +47,14 @@ pub(super) async fn run(context: &Context, to: Option<u64>, yes: bool) -> Comman
     if client.is_dry_run() {
         return change_versions(context, "rollback", "Rolling back", request).await;
     }
-    let active = BTreeSet::from_iter(
+    // Once the services are stopped, the node would warn that it does not start them.
+    for warning in deploy::plan_action(&client, &names.name, "rollback", &request)
+        .await?
+        .warnings
+    {
+        output::note(format!("warning: {warning}"));
+    }
+    let active = Vec::from_iter(
         before
             .services
             .iter()
@@ -53,44 +62,90 @@ pub(super) async fn run(context: &Context, to: Option<u64>, yes: bool) -> Comman
             .map(|it| it.name.clone()),
     );
     let rolled_back = async {
-        if !active.is_empty() {
-            stop::Args::of(active.iter().cloned().collect())
-                .run(context)
-                .await?;
-        }
-        let body = DataRollbackRequest { to, preview: false };
-        let restored: DataRollback =
-            deploy::cancellable(client.send_json(Method::POST, &path, &body)).await?;
+        stop(context, &client, &before, &active).await?;
+        let restored: DataRollback = client
+            .send_json(
+                Method::POST,
+                &path,
+                &DataRollbackRequest { to, preview: false },
+            )
+            .await?;
         snapshots::print_restored(&restored.volumes);
         // The start below waits. A service that the rollback brings back may depend on a stopped one.
-        deploy::send_request(
-            &client,
-            Method::POST,
-            &stack_path(&names.name, "/rollback"),
-            &request,
-        )
-        .await
-        .map_err(CliError::from)
+        client
+            .send(
+                Method::POST,
+                &stack_path(&names.name, "/rollback"),
+                &request,
+            )
+            .await?;
+        Ok::<_, CliError>(converge::status(&client, &names.name).await?)
     };
-    let hint = format!(
-        "The stack is stopped. To try again, run `wharfie rollback --with-data --to {}`.",
-        plan.deployment
-    );
-    rolled_back.await.map_err(|error| error.hint(hint))?;
-    let after = converge::status(&client, &names.name).await?;
+    let after = deploy::cancellable(rolled_back).await.inspect_err(|_| {
+        output::note(format!("The stack is stopped. To finish the rollback, run `wharfie rollback --with-data --to {}`.", plan.deployment));
+    })?;
     let remaining = after
         .services
         .into_iter()
         .filter(|it| it.phase != ServicePhase::Removing);
-    let wanted = Vec::from_iter(
+    let services = Vec::from_iter(
         remaining
             .map(|it| it.name)
             .filter(|name| active.contains(name) || plan.running.contains(name)),
     );
-    if wanted.is_empty() {
+    if services.is_empty() {
         return Ok(ExitCode::SUCCESS);
     }
-    start::Args::waiting_for(wanted).run(context).await
+    change_versions(
+        context,
+        "start",
+        "Running",
+        ServicesRequest {
+            services,
+            ..ServicesRequest::default()
+        },
+    )
+    .await
+}
+
+/// Unlike `wharfie stop`, this includes the services that are not in the Compose files.
+async fn stop(
+    context: &Context,
+    client: &Client,
+    before: &StackStatus,
+    services: &[String],
+) -> Result<(), CliError> {
+    if services.is_empty() {
+        return Ok(());
+    }
+    let request = ServicesRequest {
+        services: services.to_vec(),
+        ..ServicesRequest::default()
+    };
+    let accepted = deploy::send_request(
+        client,
+        Method::POST,
+        &stack_path(&before.name, "/stop"),
+        &request,
+    )
+    .await?;
+    let (mut diff, mut progress) = (
+        StatusDiff::new(before, Intent::Stop),
+        context.progress("Stopping"),
+    );
+    let goal = |stack: &StackStatus| converge::stopped(stack, services);
+    let (convergence, status) = converge::converge(
+        client,
+        &before.name,
+        accepted.revision,
+        &mut diff,
+        &mut progress,
+        goal,
+    )
+    .await?;
+    deploy::finish(client, &convergence, &status)
+        .await
+        .map(drop)
 }
 
 /// Returns whether a service runs, or may start on its own.

@@ -99,15 +99,19 @@ pub(super) async fn restore(
     if client.is_dry_run() {
         return Ok(ExitCode::SUCCESS);
     }
+    request.overwrite = plan.iter().any(|it| it.overwrites);
     // A newer snapshot may have been taken during the prompt.
-    if let Some(newest) = plan.iter().max_by_key(|it| it.at) {
+    if let Some(newest) = plan
+        .iter()
+        .max_by_key(|it| it.at)
+        .filter(|_| request.overwrite)
+    {
         let common = newest
             .snapshot
             .clone()
             .filter(|_| plan.iter().all(|it| it.snapshot == newest.snapshot));
         request.at = Some(common.unwrap_or_else(|| rfc3339(newest.at)));
     }
-    request.overwrite = plan.iter().any(|it| it.overwrites);
     let running = RunningBefore::list(
         client,
         &Vec::from_iter(plan.iter().map(|it| it.volume.clone())),

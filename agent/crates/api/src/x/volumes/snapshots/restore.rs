@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use scheduler::backups::{self, failover};
-use scheduler::control_plane::Command;
 use scheduler::control_plane::command::BackupEvent;
+use scheduler::control_plane::{Command, check_copy};
 use scheduler::state::State;
 use wharfie_api_types::x::snapshot::{RestoreRequest, RestoredVolume, Source};
 use wharfie_backup::restic::select;
@@ -92,7 +92,10 @@ pub(in crate::x) async fn run(
     }
     for restored in &plan {
         let contents = backups::series(&state, std::slice::from_ref(&restored.volume));
-        let event = BackupEvent::Restored(note(&state, restored));
+        let event = BackupEvent::Restored {
+            snapshot: restored.snapshot.clone().filter(|_| request.into.is_none()),
+            note: note(&state, restored),
+        };
         context
             .command(Command::RecordBackup {
                 repository: repository.id.clone(),
@@ -122,29 +125,49 @@ fn sources(request: &RestoreRequest) -> Result<BTreeMap<String, String>, EngineE
     }
 }
 
+/// Selects a snapshot. The latest one for unavailable data is never one that a restore has since discarded.
 fn choose<'a>(
     state: &State,
     snapshots: &'a [Snapshot],
     name: &str,
     at: Option<&str>,
 ) -> Result<&'a Snapshot, EngineError> {
-    let status = state.volumes.get(name).map(|it| it.backup_status());
-    let mut candidates = status
-        .iter()
-        .flat_map(|it| [Some(it.series), it.inherited])
-        .flatten();
+    let hint = "List the snapshots with `wharfie volume snapshots`, and select one with `wharfie volume restore --at ID`.";
+    let find = |series, at: &str| {
+        select(snapshots, name, series, at, wall_time()).map_err(|text| refusal(text, hint))
+    };
+    let Some(volume) = state.volumes.get(name) else {
+        return find(None, at.unwrap_or("latest"));
+    };
+    let status = volume.backup_status();
+    let mut candidates = std::iter::once(status.series).chain(status.inherited);
     let series = candidates.find(|series| {
         snapshots
             .iter()
             .any(|it| it.contents.get(name) == Some(series))
     });
-    if at.is_none() && series.is_none() {
-        return Err(EngineError::NotFound(format!(
-            "the repository has no snapshot of the data of volume {name}"
-        )));
+    if let Some(at) = at.filter(|at| {
+        *at != "latest" || series.is_none() || !failover::is_unavailable(state, volume)
+    }) {
+        return find(series, at);
     }
-    select(snapshots, name, series, at.unwrap_or("latest"), wall_time())
-        .map_err(|text| refusal(text, "List the snapshots with `wharfie volume snapshots`."))
+    let until = status
+        .inherited_until
+        .filter(|_| series == status.inherited);
+    let latest = find(
+        series,
+        &until.map_or_else(|| "latest".to_owned(), rfc3339_seconds),
+    )?;
+    if latest.contents.get(name) == series.as_ref() && Some(latest.at) >= status.restored_at {
+        return Ok(latest);
+    }
+    match &status.restored_from {
+        Some(id) => find(series, id),
+        None => Err(refusal(
+            format!("all snapshots of volume {name} are of earlier data, which was since replaced"),
+            hint,
+        )),
+    }
 }
 
 /// Returns the node that gets a volume's data, and whether that replaces data there.
@@ -178,6 +201,9 @@ fn place(
                 "To replace its data anyway, restore it without `--fence`.",
             ));
         }
+        volume
+            .map(|it| check_copy(state, it, Some(node)))
+            .transpose()?;
         return Ok((node.clone(), true));
     }
     let group = failover::group(state, name);
