@@ -1,6 +1,7 @@
 //! Measures backups, moves and failovers of PostgreSQL with 1 GB of data: `cargo xtask bench data`.
 //!
-//! Each row is the median of three runs. Set `TMPDIR` to measure another file system.
+//! Each row is the median of three runs. Set `TMPDIR` to measure another file system. With the argument `shared`,
+//! only the last row is measured.
 
 #![allow(clippy::print_stdout, clippy::unwrap_used)]
 
@@ -37,6 +38,13 @@ volumes:
 const SNAPSHOT: &str = "volume snapshot app_data";
 
 fn main() {
+    if !std::env::args().any(|it| it == "shared") {
+        local_volume();
+    }
+    shared_volume();
+}
+
+fn local_volume() {
     let (storage, mut cluster) = (Storage::new(), Cluster::without_images(1, 2));
     let host = cluster.host(0);
     import_images(host, "postgres");
@@ -63,7 +71,11 @@ fn main() {
         failover(&mut cluster, |_| ())
     });
     cluster.host(0).wharfie("-p app down -v").succeeds();
+}
 
+fn shared_volume() {
+    let (storage, mut cluster) = (Storage::new(), Cluster::without_images(1, 2));
+    import_images(cluster.host(0), "postgres");
     let mut mounts = Vec::from([1, 2].map(|it| storage.mount(cluster.host(it))));
     let shared = format!(
         "{{driver_opts: {{type: none, o: bind, device: {}}}, x-wharfie: {{shared: true}}}}",

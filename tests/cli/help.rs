@@ -65,15 +65,16 @@ fn the_help_lists_every_command() {
       logout   Log out from a registry
 
     Management Commands:
-      container  Manage containers without a Compose file
-      image      Manage images
-      builder    Manage builds
-      volume     Manage volumes
-      network    Manage networks
-      ingress    Show the domains of services
-      secret     Manage external secrets and configs
-      token      Manage tokens for the web UI and for read-only access
-      system     Show disk usage and remove unused data
+      container   Manage containers without a Compose file
+      image       Manage images
+      builder     Manage builds
+      volume      Manage volumes
+      repository  Manage the backup repository
+      network     Manage networks
+      ingress     Show the domains of services
+      secret      Manage external secrets and configs
+      token       Manage tokens for the web UI and for read-only access
+      system      Show disk usage and remove unused data
 
     Cluster Commands:
       cluster  Manage the cluster

@@ -79,12 +79,35 @@ fn a_service_that_the_file_no_longer_has_comes_back() {
     run("rollback --with-data -y")
         .fails_with(1)
         .says("container shell")
-        .never_says("Stopp");
+        .never_says("Stopped");
     host.wharfie("container rm -f shell").succeeds();
     run("rollback --with-data -y")
         .succeeds()
         .never_says("does not start");
     host.exec("shop", "extra", "true").succeeds();
     assert_eq!(host.exec("shop", "app", "cat /data/schema").stdout, "v1\n");
+    host.wharfie("-p shop down -v").succeeds();
+}
+
+#[test]
+fn a_replica_without_a_snapshot_prevents_the_rollback() {
+    let host = Host::new();
+    let file = "
+services:
+  db: {image: 'busybox:1.35', init: true, command: sleep 100COUNT, scale: COUNT, volumes: ['data:/data']}
+volumes:
+  data: {name: 'data{{.Task.Slot}}', x-wharfie: {snapshot: before-update}}
+";
+    for count in ["1", "2"] {
+        host.compose("shop", &file.replace("COUNT", count), "up -d")
+            .succeeds();
+    }
+    host.wharfie("-p shop rollback --with-data -y")
+        .fails_with(1)
+        .says("volume data2 has no snapshot");
+    host.wharfie("-p shop scale db=1").succeeds();
+    host.wharfie("-p shop rollback --with-data -y")
+        .succeeds()
+        .says("Restored volume data1");
     host.wharfie("-p shop down -v").succeeds();
 }

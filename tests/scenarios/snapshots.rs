@@ -237,3 +237,20 @@ fn a_failover_does_not_bring_back_what_a_restore_has_discarded() {
     wait_for(host, WORD, "saved");
     host.wharfie("-p app down -v").succeeds();
 }
+
+#[test]
+fn a_snapshot_of_a_host_directory_has_the_files_that_its_container_sees() {
+    let (storage, host) = (Storage::new(), Host::new());
+    storage.set_repository(&host).succeeds();
+    let directory = storage.path("files");
+    let volume = format!("data: {{driver_opts: {{type: none, o: bind, device: {directory}}}, ");
+    host.compose("app", &FILE.replace("data: {", &volume), "up -d")
+        .succeeds();
+    fs::rename(&directory, storage.path("old")).unwrap();
+    fs::create_dir(&directory).unwrap();
+    storage
+        .restic(&host, &format!("dump {} /app_data/word", save(&host)))
+        .succeeds()
+        .says("saved");
+    host.wharfie("-p app down -v").succeeds();
+}

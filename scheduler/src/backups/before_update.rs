@@ -16,7 +16,7 @@ use wharfie_model::volume::Volume;
 
 use crate::control_plane::command::{Command, DeployOptions, Reply};
 use crate::control_plane::{CommandError, execute, history};
-use crate::reconcile::volume_copies;
+use crate::reconcile::{own_volumes, volume_copies};
 use crate::state::draft::IdGenerator;
 use crate::state::{Change, Draft, State};
 
@@ -129,8 +129,8 @@ pub fn rollback_target(
         to,
         by: String::new(),
     };
-    let deployment = match preview(state, command) {
-        Ok((_, Reply::RolledBack { deployment, .. })) => deployment,
+    let (after, deployment) = match preview(state, command) {
+        Ok((after, Reply::RolledBack { deployment, .. })) => (after, deployment),
         Ok(_) | Err(CommandError::UnknownDeployment { number: None, .. }) => {
             return Err(refusal("there is no earlier completed deployment".into()));
         }
@@ -144,17 +144,62 @@ pub fn rollback_target(
             "no snapshot has the data of deployment {deployment}"
         ))
     })?;
-    let older = volumes(state, stack).filter(|it| it.created_at < undone.at && it.node.is_some());
-    for name in older.map(|it| &it.spec.name).chain(undone.snapshots.keys()) {
-        let pair = state.volumes.get(name).zip(undone.snapshots.get(name));
-        if !pair.is_some_and(|(volume, snapshot)| volume.node.as_ref() == Some(&snapshot.node)) {
-            return Err(refusal(format!(
-                "the node of volume {name} has no snapshot with the data of deployment {deployment}"
-            )));
-        }
-    }
+    check_complete(&after, &undone)?;
     check_stoppable(state, stack)?;
     Ok(RollbackTarget { deployment, undone })
+}
+
+/// Checks that the earlier version would find no data that a later one has written. `after` is the state after the rollback.
+fn check_complete(after: &State, undone: &Deployment) -> Result<(), CommandError> {
+    let refuse = |problem, remedy| Err(CommandError::DataProtection { problem, remedy });
+    let mut mounted = BTreeSet::new();
+    for service in after
+        .stack_services(&undone.stack)
+        .filter(|it| it.removal.is_none())
+    {
+        for name in service.spec.container.named_volumes() {
+            mounted.insert(name.to_owned());
+            mounted.extend(own_volumes::instances(after, service, name));
+        }
+    }
+    let mut names = volumes(after, &undone.stack)
+        .filter(|it| it.node.is_some())
+        .map(|it| &it.spec.name);
+    if let Some(name) =
+        names.find(|it| mounted.contains(*it) && !undone.snapshots.contains_key(*it))
+    {
+        let remedy = "If it belongs to a replica that was added since, scale the service down first. A volume that moves loses its snapshots.";
+        return refuse(
+            format!(
+                "volume {name} has no snapshot from before deployment {}",
+                undone.number
+            ),
+            remedy.into(),
+        );
+    }
+    for (name, snapshot) in &undone.snapshots {
+        if after.volumes.get(name).and_then(|it| it.node.as_ref()) != Some(&snapshot.node) {
+            let remedy = "If it has backups, use `wharfie volume restore --at TIME`.";
+            return refuse(
+                format!("volume {name} has left the node that had its snapshot"),
+                remedy.into(),
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Forgets the snapshots of a volume that moves. Its former node deletes them.
+pub(crate) fn forget_all(draft: &mut Draft<'_>, volume: &str) {
+    let deployments = draft
+        .state()
+        .deployments
+        .values()
+        .filter(|it| it.snapshots.contains_key(volume));
+    for mut deployment in Vec::from_iter(deployments.cloned()) {
+        Arc::make_mut(&mut deployment).snapshots.remove(volume);
+        draft.push(Change::SetDeployment(deployment));
+    }
 }
 
 fn alternatives(state: &State, stack: &str) -> String {

@@ -277,7 +277,7 @@ pub(crate) fn awaited(state: &State, task: &Task) -> Option<String> {
         Some(
             match volume.backup_status().errors.get(&BackupStep::Restore) {
                 Some(error) => {
-                    format!("for volume {name} to be restored: the last attempt failed: {error}")
+                    format!("for volume {name} to be restored: the last attempt failed: {error}. To use another snapshot, run `wharfie volume restore --at ID`")
                 }
                 None => format!("for volume {name} to be restored from its latest snapshot"),
             },

@@ -31,6 +31,7 @@ use super::slot::{self, RerunCause};
 use super::{allocate, own_volumes, place, stop};
 use crate::assignment::joined_containers;
 use crate::assignment::spec_of;
+use crate::backups::before_update;
 use crate::state::{Change, Draft, State};
 
 /// Lease duration of a copy. The manager that makes the copy renews it several times in this
@@ -374,6 +375,7 @@ pub(crate) fn finish(draft: &mut Draft<'_>, volume: &Volume) {
     let Some(node) = target.filter(|node| volume.node.as_ref() != Some(node)) else {
         return draft.push(Change::SetVolume(Arc::new(volume)));
     };
+    before_update::forget_all(draft, &name);
     // The containers have been unplaced since an earlier move.
     let before = volume.moved_from.take().filter(|before| *before != node);
     volume.obsolete_on.extend(before);

@@ -283,6 +283,23 @@ impl Volumes {
         }
     }
 
+    /// Like [`Self::attach`], for a backup. It gets the files that running containers see, even if the volume's
+    /// `device` is another directory by now, and does not make a restore fail.
+    pub async fn attach_for_reading(&self, name: &str) -> Result<PathBuf, VolumeError> {
+        let data = self.data_path(name);
+        match self.inspect(name).await.map(|it| it.spec) {
+            Ok(spec) if spec.is_plain() => Ok(data),
+            Ok(spec)
+                if spec.host_device().is_some()
+                    && self.is_acquired(name)
+                    && mounts::is_mounted(&data)? =>
+            {
+                Ok(data)
+            }
+            _ => self.attach(name, None).await,
+        }
+    }
+
     async fn mount(&self, name: &str, subpath: Option<&str>) -> Result<PathBuf, VolumeError> {
         let subpath = subpath.map(str::to_owned);
         *self.data_lock(name).await.lock().await += 1;

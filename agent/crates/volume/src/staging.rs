@@ -60,6 +60,38 @@ impl Volumes {
         })
     }
 
+    /// Like [`StagedVolume::replace`], for distinct volumes. If one is refused, none is replaced.
+    pub async fn replace_all(
+        &self,
+        mut pairs: Vec<(StagedVolume, UnusedVolume)>,
+        now: Timestamp,
+    ) -> Result<(), VolumeError> {
+        // Two callers must take their locks in the same order.
+        pairs.sort_by(|(_, one), (_, other)| one.name.cmp(&other.name));
+        let mut locked = Vec::new();
+        for (staged, volume) in pairs {
+            let (staged, name) = (staged.synced().await?, volume.name);
+            let attachments = volume.lock.lock_owned().await;
+            if *attachments != volume.attachments {
+                return Err(VolumeError::UsedMeanwhile { name });
+            }
+            locked.push((staged, name, attachments));
+        }
+        // The closure owns the locks, so no container starts until the exchanges have finished.
+        self.change(move |volumes| {
+            locked
+                .iter()
+                .try_for_each(|(staged, name, _)| staged.prepare(name.clone(), now))?;
+            locked.iter().try_for_each(|(staged, name, _)| {
+                let target = volumes.directory(name);
+                staged
+                    .exchange(&target)
+                    .map_err(io_error("replace", &target))
+            })
+        })
+        .await
+    }
+
     pub async fn stage(&self) -> Result<StagedVolume, VolumeError> {
         self.change(|volumes| {
             let name = format!("{COPY}{}", hex::encode(rand::random::<[u8; 8]>()));
@@ -89,37 +121,25 @@ impl StagedVolume {
     /// [`VolumeError::UsedMeanwhile`] if a container has started with the volume, as happens when a
     /// copy is abandoned.
     pub async fn replace(self, volume: UnusedVolume, now: Timestamp) -> Result<(), VolumeError> {
-        let staged = self.synced().await?;
-        let name = volume.name;
-        let attachments = volume.lock.lock_owned().await;
-        let volumes = staged.volumes.clone();
-        volumes
-            .change(move |volumes| {
-                // The closure owns the lock, so no container starts until the exchange has
-                // finished.
-                if *attachments != volume.attachments {
-                    return Err(VolumeError::UsedMeanwhile { name });
-                }
-                let stored = match volumes.read_or_restore(&name) {
-                    Ok(stored) if !stored.spec.is_plain() => {
-                        return Err(VolumeError::Mounted { name });
-                    }
-                    Ok(stored) => stored,
-                    Err(VolumeError::NotFound { .. } | VolumeError::Damaged { .. }) => {
-                        new_record(&name, now)
-                    }
-                    Err(error) => return Err(error),
-                };
-                let target = volumes.root.join(&name);
-                mounts::copy_subpath_records(&target, &staged.path)
-                    .map_err(io_error("copy the subpaths of", &target))?;
-                staged.write_record(&stored)?;
-                mounts::unmount_below(&target)?;
-                staged
-                    .exchange(&target)
-                    .map_err(io_error("replace", &target))
-            })
-            .await
+        let volumes = self.volumes.clone();
+        volumes.replace_all(vec![(self, volume)], now).await
+    }
+
+    /// Does everything but the exchange.
+    fn prepare(&self, name: String, now: Timestamp) -> Result<(), VolumeError> {
+        let stored = match self.volumes.read_or_restore(&name) {
+            Ok(stored) if !stored.spec.is_plain() => return Err(VolumeError::Mounted { name }),
+            Ok(stored) => stored,
+            Err(VolumeError::NotFound { .. } | VolumeError::Damaged { .. }) => {
+                new_record(&name, now)
+            }
+            Err(error) => return Err(error),
+        };
+        let target = self.volumes.directory(&name);
+        mounts::copy_subpath_records(&target, &self.path)
+            .map_err(io_error("copy the subpaths of", &target))?;
+        self.write_record(&stored)?;
+        mounts::unmount_below(&target)
     }
 
     /// Leaves this directory for the next start, which makes it the volume. Until then, nothing

@@ -142,9 +142,7 @@ fn local_volumes<'a>(
     };
     let volumes = spec.container.named_volumes().filter_map(find);
     volumes
-        .filter(|it| {
-            !it.is_shared() && !(spec.mode.is_on_each_node() && it.name.contains(".Node."))
-        })
+        .filter(|it| !(it.is_shared() || spec.mode.is_on_each_node() && it.name.contains(".Node.")))
         .collect()
 }
 

@@ -239,7 +239,7 @@ impl fmt::Display for Unschedulable {
                     Data::Volume { .. } => {
                         write!(
                             f,
-                            "restore it with `wharfie volume restore {name} FILE`, run `wharfie volume adopt {name} NODE` if a node has its files, or "
+                            "restore it with `wharfie volume restore {name} FILE` or `--at latest`, run `wharfie volume adopt {name} NODE` if a node has its files, or "
                         )?;
                     }
                     Data::HostPath { .. } => write!(

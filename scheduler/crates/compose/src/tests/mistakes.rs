@@ -2,6 +2,7 @@
 
 mod reference;
 mod service;
+mod storage;
 mod top;
 mod yaml;
 

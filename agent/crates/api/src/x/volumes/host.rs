@@ -64,7 +64,7 @@ pub(super) async fn read(
         } else {
             format::volume_root(name)
         };
-        sources.push((context.volumes.attach(name, None).await?, root));
+        sources.push((context.volumes.attach_for_reading(name).await?, root));
     }
     let appends = if request.hooks.is_empty() {
         Appends::Refused

@@ -61,7 +61,6 @@ fn node_name(state: &State, id: &NodeId) -> String {
         .to_owned()
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
 fn internal(error: impl std::error::Error + 'static) -> EngineError {
     EngineError::internal(&error)
 }

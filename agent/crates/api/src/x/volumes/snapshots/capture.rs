@@ -156,7 +156,7 @@ impl Capture {
     async fn attach(&mut self, mut mirror: impl FnMut(&str) -> Mirror) -> Result<(), EngineError> {
         for name in self.request.contents.keys() {
             let _guard = self.context.volumes.guard(name);
-            let source = self.context.volumes.attach(name, None).await?;
+            let source = self.context.volumes.attach_for_reading(name).await?;
             self.copies.push(VolumeCopy {
                 name: name.clone(),
                 source,

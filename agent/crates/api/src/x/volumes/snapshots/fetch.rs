@@ -14,7 +14,6 @@ use tokio_util::io::StreamReader;
 use wharfie_api_types::x::snapshot::{RestoreStep, Source};
 use wharfie_archive::mirror::Mirror;
 use wharfie_model::id::NodeId;
-use wharfie_model::task::TaskState;
 use wharfie_runtime::files::with_host_directory;
 use wharfie_sys::body::Body;
 use wharfie_sys::clock::wall_time;
@@ -201,21 +200,15 @@ async fn install(
     context: &Context,
     fetched: Vec<(String, StagedVolume)>,
 ) -> Result<(), EngineError> {
-    let mut swaps = Vec::new();
+    let mut pairs = Vec::new();
     for (name, staged) in fetched {
-        swaps.push((staged, context.volumes.unused(&name).await?));
-        // This step may have been delayed until the manager has given up.
-        if scheduler::backups::writers(&context.state(), &name)
-            .iter()
-            .any(|it| it.status.state == TaskState::Running)
-        {
+        pairs.push((staged, context.volumes.unused(&name).await?));
+        // This step may have been delayed until the manager has given up. The cluster's state may lag behind here.
+        if context.volumes.is_acquired(&name) {
             return Err(VolumeError::UsedMeanwhile { name }.into());
         }
     }
-    for (staged, unused) in swaps {
-        staged.replace(unused, wall_time()).await?;
-    }
-    Ok(())
+    Ok(context.volumes.replace_all(pairs, wall_time()).await?)
 }
 
 fn lines(body: Body) -> LineReader<StreamReader<Chunks, Bytes>> {
