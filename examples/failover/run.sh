@@ -8,12 +8,14 @@ packages=restic
 
 stack() { on 1 "$WHARFIE" -f "$file" "$@"; }
 sql() { stack exec -T db psql -U postgres -qAtc "$1"; }
+is_backed_up() { on 1 "$WHARFIE" volume ls | grep -q ' ago'; }
 is_restored() { stack rollout history | grep -q restored; }
 
 show() {
     echo 'an example passphrase' >"$work/passphrase"
     on 1 "$WHARFIE" repository set --passphrase-file "$work/passphrase" "$work/backups"
     stack up -d --wait
+    waits_for 'the first scheduled snapshot is taken' is_backed_up
     sql "create table notes as select 'before the snapshot'"
     on 1 "$WHARFIE" volume snapshot failover_data
     sql "insert into notes values ('after the snapshot')"

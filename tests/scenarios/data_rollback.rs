@@ -105,7 +105,8 @@ volumes:
     host.wharfie("-p shop rollback --with-data -y")
         .fails_with(1)
         .says("volume data2 has no snapshot");
-    host.wharfie("-p shop scale db=1").succeeds();
+    host.compose("shop", &file.replace("COUNT", "2"), "scale db=1")
+        .succeeds();
     host.wharfie("-p shop rollback --with-data -y")
         .succeeds()
         .says("Restored volume data1");
