@@ -71,7 +71,7 @@ impl Lab {
             storage,
             programs,
         };
-        (0..HOSTS).for_each(|it| import_images(lab.cluster.host(it), "postgres redis python"));
+        import_images(lab.cluster.host(0), "postgres redis python");
         let (host, files) = (lab.cluster.host(0), lab.storage.path("files"));
         host.shell(&format!(
             "cd {files} && mkdir -m 777 data {}",

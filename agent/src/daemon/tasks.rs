@@ -211,6 +211,7 @@ impl Tasks {
         let mut background = JoinSet::new();
         background.spawn(allocator::trim_when_idle(manager.states()).boxed());
         background.spawn(expire_logs(containers.former_logs()).boxed());
+        background.spawn(puller.peer_images().clone().keep_standby_copies().boxed());
         background.spawn(
             follow::run(
                 manager.clone(),

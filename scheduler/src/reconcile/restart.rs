@@ -368,9 +368,10 @@ fn next_run(state: &State, task: &Task) -> Option<RerunCause> {
 /// may succeed. A job fails instead, because others are waiting for its result. A migration whose
 /// deployment has failed does not run unexpectedly later.
 fn retries_creation(state: &State, service: &Service, task: &Task) -> bool {
+    // A pull that began before the node's return may fail after it.
     let has_node_returned = || {
         (state.nodes.values())
-            .any(|node| node.status == NodeStatus::Ready && node.status_since > task.status.at)
+            .any(|node| node.status == NodeStatus::Ready && node.status_since > task.created_at)
     };
     task.status.state == TaskState::Rejected
         && !service.is_standalone()

@@ -54,6 +54,7 @@ mod peer_pull;
 pub mod puller;
 pub mod registry;
 mod serve;
+mod standby;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};

@@ -211,6 +211,22 @@ fn a_deployment_while_the_only_image_is_lost_does_not_keep_containers_down() {
 }
 
 #[test]
+fn a_pull_that_fails_just_after_the_image_has_returned_is_retried() {
+    let mut fleet = Fleet::new("n1\nn2");
+    fleet.rejecting.insert("n2", "no node has v1");
+    fleet.down("n1");
+    fleet.deploy("web v1", Default::default());
+    fleet.run(1);
+    let task = fleet.state.tasks.values().next().unwrap().clone();
+    assert!(task.created_at < task.status.at);
+    fleet.rejecting.clear();
+    fleet.back("n1");
+    fleet.node("n1", |node| node.status_since = task.status.at);
+    fleet.run(120);
+    assert_eq!(fleet.serving("web"), "1:v1");
+}
+
+#[test]
 fn a_single_replica_leaves_a_node_on_which_its_image_does_not_fit() {
     let mut fleet = Fleet::new("n1\nn2");
     let reason = "no space left on device while unpacking layer";
