@@ -45,6 +45,7 @@ use wharfie_host::ApiSockets;
 use wharfie_host::Drivers;
 use wharfie_host::monitoring::{Monitoring, host_health};
 use wharfie_host::node_info::OwnDescription;
+use wharfie_host::plugins::Plugins;
 use wharfie_model::id::{ContainerId, NodeId};
 use wharfie_model::node::Role;
 use wharfie_network::networkd;
@@ -109,6 +110,8 @@ pub enum RunError {
         "container {container} was killed, but has not exited: one of its processes may be blocked on disk I/O"
     )]
     StillRunning { container: ContainerId },
+    #[error("cannot stop the plugins: {0}")]
+    Plugins(wharfie_node::host::OpError),
     #[error("cannot start the manager")]
     Manager(#[from] ManagerError),
     #[error("cannot register the node")]
@@ -252,6 +255,12 @@ async fn serve(
         puller: drivers.puller.clone(),
         builder: builder.clone(),
         volumes: drivers.volumes.clone(),
+        plugins: Plugins::new(
+            &drivers,
+            &config.data_root,
+            &config.exec_root,
+            assignments.last_known_rx.clone(),
+        ),
         networks: drivers.networks.clone(),
         http_ingress: drivers.http_ingress.clone(),
         exporter: monitoring.exporter.clone(),

@@ -106,6 +106,7 @@ impl AssignmentInputs {
             trusted_cas: shared.trusted_cas.to_vec(),
             role: state.nodes.get(node).map(|row| row.role),
             is_handed_over: is_handed_over(state, node),
+            plugins: state.plugins.values().cloned().collect(),
             tasks: rows.iter().filter_map(|row| self.assigned(row)).collect(),
             networks: used
                 .iter()

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use wharfie_model::backup::{BackupPolicy, BackupStatus, BackupStep, CLUSTER_STATE};
+use wharfie_model::id::NodeId;
 use wharfie_model::task::{DesiredState, Task};
 use wharfie_model::time::Timestamp;
 use wharfie_model::volume::Volume;
@@ -172,6 +173,15 @@ pub fn whole_seconds(duration: Duration) -> String {
     format_duration(Duration::from_secs(duration.as_secs() + 1))
 }
 
+/// Returns the node that has the repository, unless it is outside of the cluster.
+pub fn repository_node(state: &State) -> Option<&NodeId> {
+    Some(&state.repository.as_ref()?.access.node.as_ref()?.id)
+}
+
+fn is_with_repository(state: &State, volume: &Volume) -> bool {
+    volume.node.is_some() && volume.node.as_ref() == repository_node(state)
+}
+
 /// Returns one sentence for each backup that is late or has failed.
 pub fn warnings(state: &State, now: Timestamp) -> Vec<String> {
     let mut warnings = Vec::new();
@@ -188,6 +198,9 @@ pub fn warnings(state: &State, now: Timestamp) -> Vec<String> {
                 }
                 None => format!("the backup of {subject} is late: it has no snapshot"),
             });
+        }
+        if volume.is_some_and(|it| is_with_repository(state, it)) {
+            warnings.push(format!("{subject} is on the same node as the backup repository, so both would be lost together"));
         }
         let is_served =
             volume.is_some_and(|it| it.node.is_some() && !volume_copies::is_unreachable(state, it));

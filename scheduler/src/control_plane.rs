@@ -38,6 +38,7 @@ mod deploy;
 mod fencing;
 mod former_content;
 mod liveness;
+mod plugins;
 mod resource;
 mod scale;
 mod services;
@@ -883,6 +884,11 @@ pub(crate) fn execute(draft: &mut Draft<'_>, command: Command) -> Result<Reply, 
         Command::DiscardData { name, survey } => data::discard(draft, &name, survey.as_ref()),
         Command::AdoptData { name, node } => data::adopt(draft, &name, &node),
         Command::SetVolumesAside { volumes } => backups::set_aside(draft, &volumes),
+        Command::SetPlugin {
+            name,
+            expected,
+            plugin,
+        } => plugins::set(draft, name, expected.as_ref(), plugin),
         Command::SetRepository { repository } => {
             backups::set_repository(draft, repository.map(|it| *it))
         }

@@ -85,6 +85,7 @@ fn round(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Option<Timestamp>
     let open = allocate::pass(draft, open);
     place::pass(draft, open);
     let next_evaluation = rollout::evaluate(draft, cache);
+    data::bind_backups::pass(draft);
     reap::pass(draft);
     handover::pass(draft);
     [

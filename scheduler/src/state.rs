@@ -33,6 +33,7 @@ use wharfie_model::http_route::{AcmeAccount, HostCertificate};
 use wharfie_model::id::{ContainerId, NetworkId, NodeId, ServiceId, TaskId};
 use wharfie_model::network::Network;
 use wharfie_model::node::{Node, NodeState};
+use wharfie_model::plugin::Plugin;
 use wharfie_model::service::{Service, ServiceSpec};
 use wharfie_model::stack::StackRecord;
 use wharfie_model::task::{Task, TaskState, TaskStatus};
@@ -105,6 +106,9 @@ pub struct State {
     pub ui_access: Arc<UiAccess>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub repository: Option<Arc<Repository>>,
+    /// By name.
+    #[serde(skip_serializing_if = "Table::is_empty")]
+    pub plugins: Table<String, Plugin>,
     answers: Arc<VecDeque<(RequestId, Reply)>>,
     #[serde(skip)]
     index: Index,
@@ -392,6 +396,10 @@ impl State {
             }
             Change::SetUiAccess(row) => self.ui_access = row.clone(),
             Change::SetRepository(row) => self.repository.clone_from(row),
+            Change::SetPlugin(row) => {
+                set(&mut self.plugins, row.name.clone(), row);
+            }
+            Change::RemovePlugin(name) => drop(self.plugins.remove(name)),
             Change::SetTask(row) => self.set_task(row),
             Change::RemoveTask(id) => self.remove_task(id),
             Change::Observe(id, status) => {

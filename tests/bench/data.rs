@@ -1,7 +1,7 @@
 //! Measures backups, moves and failovers of PostgreSQL with 1 GB of data: `cargo xtask bench data`.
 //!
-//! Each row is the median of three runs. Set `TMPDIR` to measure another file system. With the argument `shared`,
-//! only the last row is measured.
+//! Each row is the median of three runs. Set `TMPDIR` to measure another file system. The arguments `backups`,
+//! `pauses`, `failover` and `shared` select rows.
 
 #![allow(clippy::print_stdout, clippy::unwrap_used)]
 
@@ -38,10 +38,20 @@ volumes:
 const SNAPSHOT: &str = "volume snapshot app_data";
 
 fn main() {
-    if !std::env::args().any(|it| it == "shared") {
+    if ["backups", "pauses", "failover"]
+        .into_iter()
+        .any(is_selected)
+    {
         local_volume();
     }
-    shared_volume();
+    if is_selected("shared") {
+        shared_volume();
+    }
+}
+
+fn is_selected(rows: &str) -> bool {
+    let words = Vec::from_iter(std::env::args().skip(1).filter(|it| !it.starts_with('-')));
+    words.is_empty() || words.iter().any(|it| it == rows)
 }
 
 fn local_volume() {
@@ -50,8 +60,20 @@ fn local_volume() {
     import_images(host, "postgres");
     storage.set_repository(host).succeeds();
     deploy(host, "restore", "{x-wharfie: {backup: {every: 24h}}}");
-    backups(&cluster, &storage);
-    pauses(host);
+    if is_selected("backups") {
+        backups(&cluster, &storage);
+    }
+    if is_selected("pauses") {
+        pauses(host);
+    }
+    if is_selected("failover") {
+        restores(&mut cluster, &storage);
+    }
+    cluster.host(0).wharfie("-p app down -v").succeeds();
+}
+
+fn restores(cluster: &mut Cluster, storage: &Storage) {
+    let host = cluster.host(0);
     host.wharfie(SNAPSHOT).succeeds();
     row("restic restore alone, s", || {
         let target = tempfile::tempdir().unwrap();
@@ -67,10 +89,7 @@ fn local_volume() {
                 .succeeds()
         })
     });
-    row("failover from a snapshot, s", || {
-        failover(&mut cluster, |_| ())
-    });
-    cluster.host(0).wharfie("-p app down -v").succeeds();
+    row("failover from a snapshot, s", || failover(cluster, |_| ()));
 }
 
 fn shared_volume() {

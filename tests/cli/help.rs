@@ -70,6 +70,7 @@ fn the_help_lists_every_command() {
       builder     Manage builds
       volume      Manage volumes
       repository  Manage the backup repository
+      plugin      Manage volume plugins on all nodes
       network     Manage networks
       ingress     Show the domains of services
       secret      Manage external secrets and configs

@@ -121,6 +121,13 @@ fn a_broken_repository_is_reported_and_changes_nothing() {
         .succeeds();
     save(&host);
     let pid = host.state("app-db-1").pid;
+    host.wharfie(&format!(
+        "cluster restore --verify --repository {} --passphrase-file {}",
+        storage.path("repository"),
+        storage.path("passphrase")
+    ))
+    .succeeds()
+    .says("app_data");
     fs::write(storage.path("passphrase"), "wrong").unwrap();
     storage
         .set_repository(&host)
@@ -168,6 +175,8 @@ fn a_lost_host_is_replaced_from_its_snapshot_and_keeps_its_newer_data() {
     );
     host.wharfie(WORD).says("saved");
     host.wharfie("-p app down -v").succeeds();
+    host.wharfie("volume prune -af").succeeds();
+    host.wharfie("volume ls").says(aside.trim());
     assert!(word.exists());
 }
 
@@ -253,4 +262,90 @@ fn a_snapshot_of_a_host_directory_has_the_files_that_its_container_sees() {
         .succeeds()
         .says("saved");
     host.wharfie("-p app down -v").succeeds();
+}
+
+#[test]
+fn a_bind_mount_is_backed_up_where_it_is() {
+    let (storage, cluster) = (Storage::new(), Cluster::of(1, 1));
+    let (host, files) = (cluster.host(0), storage.path("files"));
+    let plain = FILE.replace(
+        "'data:/data'",
+        &format!("{{type: bind, source: {files}, target: /data}}"),
+    );
+    let file = plain.replace(
+        "target: /data",
+        "target: /data, x-wharfie: {backup: {every: 1h}}",
+    );
+    storage.set_repository(host).succeeds();
+    host.compose("app", &file.replace(&files, "/var/log"), "up -d")
+        .fails_with(1)
+        .says("system directory");
+    host.compose("app", &plain, "up -d").succeeds();
+    let container = host.wharfie("-p app ps -q").stdout;
+    host.compose("app", &file, "up -d").succeeds();
+    assert_eq!(host.wharfie("-p app ps -q").stdout, container);
+    let (id, name) = (
+        save(host),
+        host.wharfie("volume ls -q -f name=app_files").stdout,
+    );
+    let dump = |path: &str| {
+        storage
+            .restic(host, &format!("dump {id} /{path}/lines"))
+            .succeeds()
+            .stdout
+            .len()
+    };
+    assert!(dump("app_log") - dump(name.trim()) <= 1);
+    host.wharfie(&format!("volume rm {name}")).fails_with(1);
+    host.wharfie("-p app down -v").succeeds();
+    assert_eq!(
+        fs::read_to_string(storage.path("files/word")).unwrap(),
+        "newer\n"
+    );
+    assert_eq!(host.wharfie("volume ls -q").stdout, "");
+    host.wharfie(&format!("volume restore --at {id} --into copy {name}"))
+        .succeeds();
+    assert_eq!(
+        fs::read_to_string(host.path("data/volumes/copy/_data/word")).unwrap(),
+        "saved\n"
+    );
+}
+
+#[test]
+fn a_node_keeps_the_repository_for_the_others() {
+    let (storage, mut cluster) = (Storage::new(), Cluster::of(1, 2));
+    let (host, passphrase) = (cluster.host(0), storage.path("passphrase"));
+    host.wharfie(&format!(
+        "repository set --passphrase-file {passphrase} node:node2"
+    ))
+    .succeeds();
+    host.shell("curl -s $(ss -Hltn src 127.0.0.1 | awk '{print $4 \"/peer/repository/config\"}')")
+        .says("wrong token");
+    host.compose("app", &FILE.replace("wait", "restore"), "up -d")
+        .succeeds();
+    host.wharfie("volume move app_data app_log node2")
+        .succeeds();
+    host.wharfie("volume ls")
+        .says("both would be lost together");
+    host.wharfie("-p app plan --without node2")
+        .says("could not be restored");
+    host.wharfie("volume move app_data app_log node1")
+        .succeeds();
+    save(host);
+    cluster.power_off(1);
+    wait_for(cluster.host(0), WORD, "saved");
+
+    cluster.kill(2);
+    let (host, directory) = (cluster.host(0), cluster.host(2).path("data/repository"));
+    wait_for(host, "node ls -f name=node2", "Down");
+    host.wharfie("volume snapshot")
+        .fails_with(1)
+        .says("node:node2 is down");
+    host.shell(&format!(
+        "restic --no-cache --no-lock -r {} -p {passphrase} check --read-data",
+        directory.display()
+    ))
+    .succeeds();
+    cluster.start(2);
+    cluster.host(0).wharfie("-p app down -v").succeeds();
 }

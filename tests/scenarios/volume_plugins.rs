@@ -1,5 +1,7 @@
 //! Docker's volume plugins, tested with `rclone serve docker`.
 
+mod managed;
+
 use std::fs;
 
 use crate::support::cluster::Cluster;

@@ -63,6 +63,7 @@ impl NodeRole {
             config.api_proxy.handler(),
         );
         let router = config.peer_images.blob_routes(router);
+        let router = wharfie_api::node_repository::routes(router, &config.config.data_root);
         let router = wharfie_cluster::reconnect_routes(router, &membership);
         let role = match membership.role() {
             Some(Role::Worker) => Self::open_worker(config, router).await?,

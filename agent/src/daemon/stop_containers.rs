@@ -3,7 +3,7 @@
 //! stops them in order first: see `host_shutdown`.
 //!
 //! ```text
-//! stop signal ─► killed after a timeout ─► ports, interfaces, secrets ─► networks, domains ─► volume mounts
+//! stop signal ─► killed after a timeout ─► ports, interfaces, secrets ─► networks, domains ─► volume mounts, plugins
 //! ```
 //!
 //! Containers keep their files, and the state does not change. When the daemon next starts, it
@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use wharfie_host::plugins;
 use wharfie_ingress::IngressProcess;
 use wharfie_model::assignment::HttpIngress;
 use wharfie_model::id::ContainerId;
@@ -56,7 +57,9 @@ pub async fn stop_containers(config: &DaemonConfig, limit: Duration) -> Result<(
     for name in volumes.list().await?.keys() {
         volumes.detach(name).await?;
     }
-    Ok(())
+    plugins::stop_all(&containers, root, exec_root)
+        .await
+        .map_err(RunError::Plugins)
 }
 
 async fn stop_all(containers: &Arc<Containers>, limit: Duration) -> Result<(), RunError> {

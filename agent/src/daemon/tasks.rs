@@ -227,6 +227,7 @@ impl Tasks {
         background.spawn(host_network::run(certificates));
         background.spawn(wireguard_keys.boxed());
         background.spawn(leases.boxed());
+        background.spawn(config.context.plugins.clone().run().boxed());
         background.spawn(fence_command::run(manager.clone()).boxed());
         background.spawn(wharfie_api::run_snapshots(config.context.clone()).boxed());
         background

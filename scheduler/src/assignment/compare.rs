@@ -55,6 +55,7 @@ impl<'a> Comparison<'a> {
             && before.cluster.is_some() == after.cluster.is_some()
             && (before.nodes.len() > 1) == (after.nodes.len() > 1)
             && old.spans_nodes == new.spans_nodes
+            && before.plugins == after.plugins
             && old.managers == new.managers
             && old.trusted_cas == new.trusted_cas
             && old.certificates == new.certificates;

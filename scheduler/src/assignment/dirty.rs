@@ -112,6 +112,8 @@ impl DirtyNodes {
             Change::SetCluster(_)
             | Change::RemoveCluster
             | Change::RemoveNode(_)
+            | Change::SetPlugin(_)
+            | Change::RemovePlugin(_)
             | Change::SetCertificate(_)
             | Change::RemoveCertificate(_) => {
                 self.common = true;

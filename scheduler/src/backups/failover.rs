@@ -121,6 +121,7 @@ pub fn target(
         (
             node.availability != Availability::Active,
             tasks().filter(is_sibling).count(),
+            super::repository_node(state) == Some(&node.id),
             Some(&node.id) != preferred,
             tasks().count(),
         )
@@ -294,10 +295,12 @@ pub(crate) fn preview(draft: &mut Draft<'_>, stack: &str) -> Vec<String> {
                 .iter()
                 .filter_map(|name| draft.state().volumes.get(name).cloned()),
         );
-        let restored = if volumes.iter().all(|it| it.backup_status().latest.is_some()) {
-            restore_at_once(draft, &names).map_err(|error| error.to_string())
-        } else {
-            Err("there is no snapshot yet".to_owned())
+        let restored = match volumes
+            .iter()
+            .find_map(|it| missing_snapshot(draft.state(), it))
+        {
+            None => restore_at_once(draft, &names).map_err(|error| error.to_string()),
+            Some(reason) => Err(reason.to_owned()),
         };
         for volume in volumes
             .iter()
@@ -314,6 +317,21 @@ pub(crate) fn preview(draft: &mut Draft<'_>, stack: &str) -> Vec<String> {
         }
     }
     warnings
+}
+
+/// Returns the reason why a volume has no snapshot to fail over with.
+fn missing_snapshot(state: &State, volume: &Volume) -> Option<&'static str> {
+    let status = volume.backup_status();
+    match status.latest {
+        _ if super::is_with_repository(state, volume) => {
+            Some("the backup repository is on the same node")
+        }
+        None => Some("there is no snapshot yet"),
+        Some(it) if Some(it.at) < status.restored_at && status.restored_from.is_none() => {
+            Some("all snapshots are of earlier data, which was since replaced")
+        }
+        Some(_) => None,
+    }
 }
 
 fn restore_at_once(draft: &mut Draft<'_>, names: &[String]) -> Result<(), CommandError> {

@@ -18,6 +18,7 @@ use wharfie_model::network::NetworkSpec;
 use wharfie_model::node::{
     AddressPool, Availability, NodeConflict, NodeDescription, NodeLabel, Role,
 };
+use wharfie_model::plugin::Plugin;
 use wharfie_model::service::{AnonymousVolumes, ServiceSpec};
 use wharfie_model::stack::Stack;
 use wharfie_model::task::StopRequest;
@@ -199,6 +200,12 @@ pub enum Command {
     /// Gives the data on a fenced node new names, so that the volumes can be restored elsewhere.
     SetVolumesAside {
         volumes: Vec<String>,
+    },
+    /// Installs, changes or removes a managed plugin, if it still has the expected revision.
+    SetPlugin {
+        name: String,
+        expected: Option<String>,
+        plugin: Option<Box<Plugin>>,
     },
     /// `repository set` and `repository unset`.
     SetRepository {

@@ -41,7 +41,9 @@ pub(crate) fn is_used_by(state: &State, service: &Service, name: &str) -> bool {
         spec_of(state, task).is_some_and(|spec| mounts(&with_names(state, spec, task)))
     };
     let has_own = !service.spec.volume_templates.is_empty();
-    mounts(&service.spec) || has_own && state.service_tasks(&service.id).any(is_own)
+    mounts(&service.spec)
+        || super::data::bind_backups::is_of(service, name)
+        || has_own && state.service_tasks(&service.id).any(is_own)
 }
 
 /// Binds a task's named volumes to its node if they have no data yet, and creates its per-container

@@ -486,10 +486,15 @@ pub(super) fn in_progress(state: &State) -> Vec<String> {
 /// Returns the tasks of all containers that mount the volume, except for a
 /// [separate copy](has_separate_copy).
 pub fn users(state: &State, volume: &str) -> Vec<Arc<Task>> {
+    let is_for_bind = state
+        .volumes
+        .get(volume)
+        .is_some_and(|it| it.spec.is_for_bind);
     let may_mount = |service: &&Arc<Service>| {
         let mut specs = service.versions.values().chain([&service.spec]);
         specs.any(|spec| {
-            !spec.volume_templates.is_empty()
+            is_for_bind
+                || !spec.volume_templates.is_empty()
                 || !spec.container.volumes_from.is_empty()
                 || spec.container.named_volumes().any(|name| name == volume)
         })
@@ -534,7 +539,9 @@ fn mounts_within(state: &State, task: &Task, volume: &str, depth: usize) -> bool
         return false;
     };
     let spec = own_volumes::with_names(state, spec, task);
-    if spec.container.named_volumes().any(|name| name == volume) {
+    if spec.container.named_volumes().any(|name| name == volume)
+        || data::bind_backups::writes(state, task, volume)
+    {
         return true;
     }
     if depth == 0 || spec.container.volumes_from.is_empty() {

@@ -16,6 +16,7 @@ use wharfie_model::http_route::{AcmeAccount, HostCertificate};
 use wharfie_model::id::{ContainerId, NetworkId, NodeId, ServiceId, TaskId};
 use wharfie_model::network::Network;
 use wharfie_model::node::Node;
+use wharfie_model::plugin::Plugin;
 use wharfie_model::service::Service;
 use wharfie_model::stack::StackRecord;
 use wharfie_model::task::{DesiredState, StopRequest, Task, TaskStatus};
@@ -80,6 +81,8 @@ pub enum Change {
     SetAcmeAccount(Arc<AcmeAccount>),
     SetUiAccess(Arc<UiAccess>),
     SetRepository(Option<Arc<Repository>>),
+    SetPlugin(Arc<Plugin>),
+    RemovePlugin(String),
 
     SetTask(Arc<Task>),
     RemoveTask(TaskId),

@@ -14,6 +14,8 @@ use crate::support::Host;
 const TUNNELS: &str = r"udp (0\.0\.0\.0|\[::\]):(4789|4790|51830)";
 /// Where the kernel has no WireGuard, a process listens.
 pub(super) const TUNNEL_SOURCE: &str = "network/src/wireguard/userspace.rs";
+/// Listens only while restic runs, so the scenario with a repository on a node probes it.
+pub(super) const REPOSITORY_SOURCE: &str = "api/src/node_repository/gateway.rs";
 
 pub(super) struct Listener<P> {
     /// A regular expression for its sockets, as [`open_sockets`] names them.

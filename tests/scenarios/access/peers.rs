@@ -48,6 +48,7 @@ pub(super) fn table() -> Table<(Caller, usize), Probe> {
             get("Pull any other image", "/peer/blobs/", "{other}", "no no no no yes no no yes"),
             post("Resolve an image name", "/peer/images/resolve", "no no no no yes no no yes"),
             get("Read the registry", "/peer/registry/", "registry.test/v2/_catalog", "no no no no yes no no yes"),
+            get("Use a backup repository on the node, without its token", "/peer/repository/", "config", "no no no no no no no no"),
             get("Use [the API](#api)", "/peer/api/", "containers/json", "no no no no yes no no yes"),
             post("Announce the managers", "/peer/managers", "no no no no yes no no yes"),
             post("Change the cluster's state", "/peer/command", "no no no no yes no no no"),

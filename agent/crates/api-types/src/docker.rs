@@ -21,6 +21,7 @@ pub mod inspect;
 pub mod network;
 pub mod node;
 pub mod path_stat;
+pub mod plugin;
 pub mod progress;
 pub mod secret;
 pub mod service;

@@ -19,6 +19,7 @@ use wharfie_distribution::puller::Puller;
 use wharfie_host::monitoring::Exporter;
 use wharfie_host::monitoring::history::History;
 use wharfie_host::node_info::OwnDescription;
+use wharfie_host::plugins::Plugins;
 use wharfie_image::Images;
 use wharfie_ingress::IngressProcess;
 use wharfie_model::container::ContainerDefaults;
@@ -55,6 +56,7 @@ pub struct Context {
     pub puller: Arc<Puller>,
     pub builder: Arc<Builder>,
     pub volumes: Arc<Volumes>,
+    pub plugins: Arc<Plugins>,
     pub networks: Arc<Networks>,
     pub http_ingress: Arc<IngressProcess>,
     pub exporter: Arc<Exporter>,

@@ -43,6 +43,7 @@ mod network_ids;
 pub(super) mod networks;
 mod object_version;
 pub(super) mod phase;
+pub(crate) mod plugins;
 mod ports;
 pub(super) mod process;
 mod progress;

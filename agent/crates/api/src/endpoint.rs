@@ -25,7 +25,7 @@ mod x;
 
 pub(crate) use self::docker::{
     ContainerEndpoint, ContentEndpoint, ExecEndpoint, ImageEndpoint, NetworkEndpoint,
-    SwarmEndpoint, SystemEndpoint, VolumeEndpoint,
+    PluginEndpoint, SwarmEndpoint, SystemEndpoint, VolumeEndpoint,
 };
 pub(crate) use self::path::ApiPath;
 pub(crate) use self::policy::{Access, Policy, ServedBy, SessionAccess, StateUse};
@@ -37,6 +37,7 @@ use crate::error::Dialect;
 
 declare::groups! {
     System(SystemEndpoint),
+    Plugin(PluginEndpoint),
     Container(ContainerEndpoint),
     Exec(ExecEndpoint),
     Image(ImageEndpoint),

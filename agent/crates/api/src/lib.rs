@@ -54,6 +54,7 @@ mod frame;
 mod hijack;
 mod listen;
 pub mod locked;
+pub mod node_repository;
 mod paused_for_copy;
 pub mod proxy;
 mod query;

@@ -7,7 +7,8 @@ use wharfie_model::node::Role;
 use super::Context;
 use super::docker::{
     archive, attach, build, commit, containers, distribution, events, exec, images, lifecycle,
-    logs, networks, process, prune, redefine, secrets, swarm, system, usage, volumes, wait,
+    logs, networks, plugins, process, prune, redefine, secrets, swarm, system, usage, volumes,
+    wait,
 };
 use super::error::{Dialect, EngineError};
 use super::{ui, x};
@@ -48,6 +49,7 @@ async fn dispatch(context: Arc<Context>, request: ApiRequest, endpoint: Endpoint
         Endpoint::Image(endpoint) => image(context, request, endpoint).await,
         Endpoint::Volume(endpoint) => volume(&context, request, endpoint).await,
         Endpoint::Network(endpoint) => network(&context, request, endpoint).await,
+        Endpoint::Plugin(endpoint) => plugins::route(context, request, endpoint).await,
         Endpoint::Content(endpoint) => secrets::route(&context, request, endpoint).await,
         Endpoint::Swarm(endpoint) => swarm::route(context, request, endpoint).await,
         Endpoint::Ui(UiEndpoint::Index) => ui::file(&context, "index.html"),
@@ -91,8 +93,6 @@ async fn engine(
         E::PruneBuildCache => build::prune(&context, &request).await,
         E::BuildkitSession => buildkit::session(context, request),
         E::BuildkitGrpc => buildkit::grpc(context, request),
-        E::ListPlugins => system::plugins(),
-        E::InspectPlugin { name } => Err(EngineError::NoSuchPlugin(name)),
     }
 }
 

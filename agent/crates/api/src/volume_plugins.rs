@@ -1,40 +1,47 @@
 //! Asks a volume plugin for its scope, which decides whether its volumes are shared.
 
-use scheduler::state::State;
 use wharfie_model::stack::Stack;
 use wharfie_model::volume::VolumeSpec;
-use wharfie_volume::plugin::{Plugin, PluginError};
+use wharfie_volume::plugin::PluginError;
 
+use crate::Context;
 use crate::error::{EngineError, bad_request};
 
-pub(crate) async fn resolve_scopes(state: &State, stack: &mut Stack) -> Result<(), EngineError> {
+pub(crate) async fn resolve_scopes(
+    context: &Context,
+    stack: &mut Stack,
+) -> Result<(), EngineError> {
     let mut specs = Vec::from_iter(stack.volumes.values_mut());
     for service in stack.services.values_mut() {
         specs.extend(service.volume_templates.values_mut());
     }
     for spec in specs {
-        resolve_scope(state, spec).await?;
+        resolve_scope(context, spec).await?;
     }
     Ok(())
 }
 
 /// An existing volume keeps its scope, so a plugin that is down does not prevent an update.
-pub(crate) async fn resolve_scope(state: &State, spec: &mut VolumeSpec) -> Result<(), EngineError> {
+pub(crate) async fn resolve_scope(
+    context: &Context,
+    spec: &mut VolumeSpec,
+) -> Result<(), EngineError> {
     let (Some(driver), name) = (spec.plugin().filter(|_| !spec.external), &spec.name) else {
         return Ok(());
     };
-    let is_global = match state
+    let is_global = match context
+        .state()
         .volumes
         .get(name)
         .filter(|it| it.spec.has_same_storage(spec))
     {
         Some(known) => Ok(known.spec.shared),
-        None => async { Plugin::activate(driver).await?.is_global().await }.await,
+        None => async { context.volumes.plugin(driver).await?.is_global().await }.await,
     };
     spec.shared |= is_global.map_err(|error| {
         let text = format!("create {name}: error looking up volume plugin {driver}: {error}");
         match error {
-            PluginError::NotFound(_) => EngineError::NotFound(text),
+            PluginError::NotFound(_) | PluginError::Disabled(_) => EngineError::NotFound(text),
             PluginError::Unreachable { .. } | PluginError::Refused { .. } => {
                 EngineError::Unavailable(text)
             }

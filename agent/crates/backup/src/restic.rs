@@ -11,11 +11,13 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::process::Command;
+use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 use wharfie_model::backup::{CLUSTER_STATE, RepositoryAccess, Snapshot};
 use wharfie_model::cluster::Secret;
@@ -31,9 +33,19 @@ const LOCK_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 type Result<T> = std::result::Result<T, ResticError>;
 
+#[derive(Clone)]
 pub struct Restic {
     access: RepositoryAccess,
     cache: Option<PathBuf>,
+    tunnel: Option<Arc<Tunnel>>,
+}
+
+/// A local address for a repository that restic cannot reach by itself.
+pub struct Tunnel {
+    /// In restic's notation.
+    pub location: Secret,
+    /// Dropped when the tunnel is no longer needed.
+    pub close_tx: oneshot::Sender<()>,
 }
 
 /// The description of a snapshot to take: see [`Snapshot`].
@@ -46,7 +58,26 @@ pub struct NewSnapshot<'a> {
 impl Restic {
     /// Without a cache directory, restic reads everything from the repository.
     pub fn new(access: RepositoryAccess, cache: Option<PathBuf>) -> Self {
-        Self { access, cache }
+        Self {
+            access,
+            cache,
+            tunnel: None,
+        }
+    }
+
+    #[must_use]
+    pub fn through(self, tunnel: Tunnel) -> Self {
+        Self {
+            tunnel: Some(Arc::new(tunnel)),
+            ..self
+        }
+    }
+
+    fn location(&self) -> &str {
+        self.tunnel
+            .as_ref()
+            .map_or(&self.access.location, |it| &it.location)
+            .reveal()
     }
 
     /// Opens the repository, and returns its ID.
@@ -85,14 +116,8 @@ impl Restic {
             "/dev/stdin",
         ];
         self.write(&add, password.reveal().as_bytes()).await?;
-        let mut new = Self::new(
-            RepositoryAccess {
-                password,
-                key: None,
-                ..self.access.clone()
-            },
-            None,
-        );
+        let mut new = self.clone();
+        (new.access.password, new.access.key) = (password, None);
         let keys: Vec<Key> = parse(&new.read(&["key", "list", "--json"]).await?)?;
         new.access.key = keys.into_iter().find(|key| key.current).map(|key| key.id);
         Ok(new.access)
@@ -258,7 +283,7 @@ impl Restic {
     }
 
     async fn run(&self, command: Command, input: &[u8]) -> Result<Vec<u8>> {
-        let location = self.access.location.reveal();
+        let location = self.location();
         process::run(command, input, |text| {
             text.replace(location, &self.access.public_location())
         })
@@ -294,7 +319,7 @@ impl Restic {
         ] {
             command.env_remove(name);
         }
-        command.env("RESTIC_REPOSITORY", access.location.reveal());
+        command.env("RESTIC_REPOSITORY", self.location());
         command.env("RESTIC_PASSWORD", access.password.reveal());
         command
             .envs(access.key.iter().map(|key| ("RESTIC_KEY_HINT", key)))

@@ -28,7 +28,7 @@ use wharfie_network::Networks;
 use wharfie_runtime::files::with_host_directory;
 use wharfie_runtime::spec::BuiltSpec;
 use wharfie_runtime::{
-    Bundle, ContainerError, Containers, ExitEvent, LogOptions, Stdin, cgroup_parent,
+    Bundle, ContainerError, Containers, ExitEvent, LogOptions, Purpose, Stdin, cgroup_parent,
 };
 use wharfie_sys::error_chain::ErrorChain;
 use wharfie_sys::tasks;
@@ -75,7 +75,10 @@ impl Sandboxes {
         let root = config.data_root.join("build");
         let exec_root = config.exec_root.join("build");
         let directory = root.join("containers");
-        let (containers, exit_event_rx) = config.containers.beside(&directory, &exec_root).await?;
+        let (containers, exit_event_rx) = config
+            .containers
+            .beside(&directory, &exec_root, Purpose::Build)
+            .await?;
         let temporary = root.join("tmp");
         let _ = wharfie_sys::tree::remove(&temporary);
         std::fs::create_dir_all(&temporary).map_err(|source| ContainerError::Io {

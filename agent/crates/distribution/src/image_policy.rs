@@ -77,6 +77,13 @@ impl ImagePolicy {
         }
     }
 
+    /// Returns whether a rule asks for signatures under this name.
+    pub(crate) fn needs_signature(&self, name: &Reference) -> Result<bool, PolicyError> {
+        Ok(self
+            .rule(name)?
+            .is_some_and(|rule| rule.allow == ImageTrust::Signed))
+    }
+
     /// Checks an image that this node has.
     ///
     /// # Errors

@@ -129,6 +129,21 @@ impl Puller {
         checked.map_err(refused)
     }
 
+    /// Checks the name of a managed plugin.
+    ///
+    /// # Errors
+    ///
+    /// [`ImageError::Refused`] if the node's [`ImagePolicy`] forbids it, or asks for a signature.
+    pub fn check_plugin(&self, name: &Reference) -> Result<(), ImageError> {
+        self.policy.check_name(name).map_err(refused)?;
+        if self.policy.needs_signature(name).map_err(refused)? {
+            return Err(ImageError::Refused(format!(
+                "the image policy requires a signature for {name}, but plugins cannot be verified: allow it by digest"
+            )));
+        }
+        Ok(())
+    }
+
     async fn find_or_pull(&self, request: ImageRequest<'_>) -> Result<Arc<Image>, ImageError> {
         if let Some(pin) = request.pin {
             return self.ensure_pinned(request, pin).await;

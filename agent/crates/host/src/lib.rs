@@ -46,6 +46,7 @@ pub mod leases;
 mod logging;
 pub mod monitoring;
 pub mod node_info;
+pub mod plugins;
 mod prepare;
 mod probe;
 pub mod reachability;

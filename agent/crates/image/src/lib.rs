@@ -75,6 +75,7 @@ mod manifest;
 mod metadata;
 pub mod peer;
 pub mod platform;
+pub mod plugin;
 pub mod progress;
 mod proof;
 mod pull;

@@ -107,6 +107,8 @@ pub enum ManifestError {
         part: &'static str,
         media_type: String,
     },
+    #[error("this is not a plugin: its config is of type `{media_type}`")]
+    NotAPlugin { media_type: String },
     #[error("indexes are nested too deeply")]
     Nested,
 }

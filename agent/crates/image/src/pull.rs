@@ -164,7 +164,7 @@ impl Images {
         hosts.mirrors(reference).iter().map(mirror).collect()
     }
 
-    fn registry(
+    pub(super) fn registry(
         &self,
         reference: &Reference,
         options: &PullOptions,
@@ -391,7 +391,7 @@ impl Images {
     }
 }
 
-fn select(
+pub(super) fn select(
     index: &[IndexEntry],
     wanted: &Platform,
     reference: &Reference,

@@ -103,14 +103,15 @@ impl Containers {
         Self::open_below(root, exec_root, spawner, Purpose::Run).await
     }
 
-    /// Opens a driver for build step containers under different directories. Their files and exit
-    /// codes may be lost on a power failure. Their shims share this driver's spawner.
+    /// Opens a driver under different directories, whose shims share this driver's spawner. The files and exit
+    /// codes of build steps may be lost on a power failure.
     pub async fn beside(
         &self,
         root: &Path,
         exec_root: &Path,
+        purpose: Purpose,
     ) -> Result<(Arc<Self>, mpsc::Receiver<ExitEvent>), ContainerError> {
-        Self::open_below(root, exec_root, self.spawner.clone(), Purpose::Build).await
+        Self::open_below(root, exec_root, self.spawner.clone(), purpose).await
     }
 
     async fn open_below(

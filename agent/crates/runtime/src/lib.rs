@@ -78,6 +78,7 @@ pub use cgroup_probe::unsupported_limits;
 pub use confine::confine_self;
 pub use cpus::{too_many_cpus, unavailable_cpuset};
 pub use driver::{AttachReservation, Containers};
+pub use overlay::Purpose;
 pub use session::{AttachInput, AttachOutput, ExecControl, ExecSession};
 pub use sysctl::every_group;
 

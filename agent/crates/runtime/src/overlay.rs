@@ -32,7 +32,7 @@ use super::user_namespace::Remap;
 /// The purpose of a container. A build step must see its image unmodified, because whatever it
 /// copies up becomes a layer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Purpose {
+pub enum Purpose {
     Run,
     Build,
 }

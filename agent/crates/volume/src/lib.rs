@@ -6,6 +6,8 @@
 //! root/<name>/subpaths/…     bind mounts of subdirectories, for containers that use `subpath`, each with a `.path` file
 //! root/.removing-<name>/     a volume that is being deleted
 //! root/.copy-<id>/           a copy of a volume's data that is not complete yet: see [`staging`]
+//! root/.swapping             the volumes that are being replaced together: see [`swap`]
+//! root/.plugin-<id>          how to reach a managed plugin
 //! root/.restored-<name>/     a volume from a backup, which the next start moves into place
 //! ```
 //!
@@ -71,6 +73,7 @@ mod options;
 mod populate;
 mod shared;
 mod staging;
+mod swap;
 mod users;
 
 pub use abandoned::Replica;
@@ -178,6 +181,7 @@ impl Volumes {
             .mode(0o700)
             .create(root)
             .map_err(io_error("create", root))?;
+        swap::recover(root).map_err(io_error("finish the restore in", root))?;
         for entry in fs::read_dir(root).map_err(io_error("read", root))? {
             let entry = entry.map_err(io_error("read", root))?;
             let name = entry.file_name().to_string_lossy().into_owned();
@@ -289,6 +293,8 @@ impl Volumes {
         let data = self.data_path(name);
         match self.inspect(name).await.map(|it| it.spec) {
             Ok(spec) if spec.is_plain() => Ok(data),
+            // A mount would hide the file systems below it.
+            Ok(ref spec) if let Some(source) = spec.bind_source() => Ok(source.into()),
             Ok(spec)
                 if spec.host_device().is_some()
                     && self.is_acquired(name)

@@ -2,47 +2,97 @@
 //!
 //! Source: "Docker Plugin API" and "Docker volume plugins" in the Docker Engine manual.
 
+mod discovery;
+pub mod managed;
 pub(super) mod mount;
+mod protocol;
 
-use std::collections::BTreeSet;
 use std::io;
-use std::path::Path;
+use std::path::PathBuf;
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use reqwest::StatusCode;
+use tokio::time::{Instant, sleep};
 use wharfie_sys::error_chain::ErrorChain;
-use wharfie_sys::{http_client, if_exists};
+use wharfie_sys::{go_json, http_client};
 
-const SOCKETS: &str = "/run/docker/plugins";
-const SPECS: [&str; 2] = ["/etc/docker/plugins", "/usr/lib/docker/plugins"];
+pub use self::discovery::names;
+use self::managed::ManagedPlugin;
+use self::protocol::{Request, Response};
+use crate::Volumes;
+
 const MEDIA_TYPE: &str = "application/vnd.docker.plugins.v1.2+json";
 /// For requests that need no storage.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// As in Docker. A plugin may have to attach a disk.
 const TIMEOUT: Duration = Duration::from_secs(120);
+/// How long a request waits for a managed plugin, which starts at the same time as the containers.
+const START_TIMEOUT: Duration = Duration::from_secs(15);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, thiserror::Error)]
 pub enum PluginError {
     #[error("plugin \"{0}\" not found")]
     NotFound(String),
+    #[error("plugin \"{0}\" found but disabled")]
+    Disabled(String),
     /// The request may have taken effect.
     #[error("cannot reach plugin \"{plugin}\": {reason}")]
     Unreachable { plugin: String, reason: String },
     #[error("plugin \"{plugin}\": {reason}")]
-    Refused { plugin: String, reason: String },
+    Refused {
+        plugin: String,
+        reason: String,
+        status: StatusCode,
+    },
 }
 
 pub struct Plugin {
     name: String,
     client: reqwest::Client,
     url: String,
+    managed: Option<ManagedPlugin>,
+}
+
+impl Volumes {
+    /// Finds a plugin, and checks that it is a volume driver. Managed plugins take precedence.
+    pub async fn plugin(&self, name: &str) -> Result<Plugin, PluginError> {
+        let deadline = Instant::now() + START_TIMEOUT;
+        while let Some(managed) = self
+            .managed_plugin(name)
+            .map_err(|error| unreachable(name, &error))?
+        {
+            match Plugin::activate_managed(name, managed).await {
+                Err(PluginError::Unreachable { .. }) if Instant::now() < deadline => {
+                    sleep(POLL_INTERVAL).await
+                }
+                result => return result,
+            }
+        }
+        let address = discovery::address(name).map_err(|error| unreachable(name, &error))?;
+        Plugin::activate(
+            name,
+            &address.ok_or_else(|| PluginError::NotFound(name.to_owned()))?,
+        )
+        .await
+    }
 }
 
 impl Plugin {
-    /// Finds a plugin, and checks that it is a volume driver.
-    pub async fn activate(name: &str) -> Result<Self, PluginError> {
-        let address = address(name).map_err(|error| unreachable(name, &error))?;
-        let address = address.ok_or_else(|| PluginError::NotFound(name.to_owned()))?;
+    /// Connects to a managed plugin, without waiting for it to start.
+    pub async fn activate_managed(name: &str, managed: ManagedPlugin) -> Result<Self, PluginError> {
+        let socket = managed
+            .socket
+            .as_ref()
+            .ok_or_else(|| PluginError::Disabled(name.to_owned()))?;
+        let plugin = Self::activate(name, &format!("unix://{}", socket.display())).await?;
+        Ok(Self {
+            managed: Some(managed),
+            ..plugin
+        })
+    }
+
+    async fn activate(name: &str, address: &str) -> Result<Self, PluginError> {
         let builder = http_client::builder().no_proxy();
         let (builder, url) = match address.trim().split_once("://") {
             Some(("unix", path)) => (builder.unix_socket(path), "http://plugin".to_owned()),
@@ -57,19 +107,18 @@ impl Plugin {
             }
         };
         let client = builder.build().map_err(|error| unreachable(name, &error))?;
+
         let plugin = Self {
             name: name.to_owned(),
             client,
             url,
+            managed: None,
         };
         let answer = plugin
-            .post("Plugin.Activate", json!({}), HANDSHAKE_TIMEOUT)
+            .post("Plugin.Activate", &Request::default(), HANDSHAKE_TIMEOUT)
             .await?;
-        if !answer["Implements"]
-            .as_array()
-            .is_some_and(|all| all.contains(&"VolumeDriver".into()))
-        {
-            return Err(plugin.refusal("it is not a volume driver".into()));
+        if !answer.implements.iter().any(|it| it == "VolumeDriver") {
+            return Err(plugin.refusal("it is not a volume driver".into(), StatusCode::OK));
         }
         Ok(plugin)
     }
@@ -77,115 +126,86 @@ impl Plugin {
     /// Returns whether all hosts see the same volumes.
     pub async fn is_global(&self) -> Result<bool, PluginError> {
         match self
-            .post("VolumeDriver.Capabilities", json!({}), HANDSHAKE_TIMEOUT)
+            .post(
+                "VolumeDriver.Capabilities",
+                &Request::default(),
+                HANDSHAKE_TIMEOUT,
+            )
             .await
         {
             // The request is optional.
-            Err(PluginError::Refused { .. }) => Ok(false),
-            answer => Ok(answer?["Capabilities"]["Scope"]
-                .as_str()
-                .is_some_and(|it| it.eq_ignore_ascii_case("global"))),
+            Err(PluginError::Refused {
+                status:
+                    StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED | StatusCode::NOT_IMPLEMENTED,
+                ..
+            }) => Ok(false),
+            answer => Ok(answer?.capabilities.scope.eq_ignore_ascii_case("global")),
         }
     }
 
-    async fn call(&self, method: &str, body: Value) -> Result<Value, PluginError> {
-        self.post(&format!("VolumeDriver.{method}"), body, TIMEOUT)
+    async fn call(&self, method: &str, request: Request<'_>) -> Result<Response, PluginError> {
+        self.post(&format!("VolumeDriver.{method}"), &request, TIMEOUT)
             .await
     }
 
-    /// The protocol does not tell a missing volume from other errors.
+    /// The protocol does not tell a missing volume from other errors, so `false` is not certain.
     async fn has(&self, volume: &str) -> Result<bool, PluginError> {
-        match self.call("Get", json!({"Name": volume})).await {
+        match self.call("Get", Request::of(volume)).await {
             Err(PluginError::Refused { .. }) => Ok(false),
-            answer => Ok(answer?["Volume"].is_object()),
+            answer => Ok(answer?.volume.is_some()),
         }
     }
 
-    async fn post(&self, path: &str, body: Value, timeout: Duration) -> Result<Value, PluginError> {
+    /// Returns whether the plugin confirms that it has no such volume.
+    async fn lacks(&self, volume: &str) -> bool {
+        let answer = self.call("List", Request::default()).await;
+        answer.is_ok_and(|it| it.volumes.iter().all(|it| it.name != volume))
+    }
+
+    /// Translates a mount point that the plugin has returned.
+    fn host_path(&self, path: PathBuf) -> Result<PathBuf, PluginError> {
+        let problem = format!("the host cannot see its mount point `{}`", path.display());
+        let found = match &self.managed {
+            Some(managed) => managed.host_path(&path),
+            None => path.is_absolute().then_some(path),
+        };
+        found.ok_or_else(|| self.refusal(problem, StatusCode::OK))
+    }
+
+    async fn post(
+        &self,
+        path: &str,
+        body: &Request<'_>,
+        timeout: Duration,
+    ) -> Result<Response, PluginError> {
         let failed = |error: reqwest::Error| unreachable(&self.name, &error.without_url());
         let request = self
             .client
             .post(format!("{}/{path}", self.url))
             .header("Accept", MEDIA_TYPE);
         let response = request
-            .json(&body)
+            .json(body)
             .timeout(timeout)
             .send()
             .await
             .map_err(failed)?;
         let (status, text) = (response.status(), response.text().await.map_err(failed)?);
-        let reason = match serde_json::from_str::<Value>(&text) {
-            Ok(ref answer)
-                if let Some(error) = answer["Err"].as_str().filter(|it| !it.is_empty()) =>
-            {
-                error.to_owned()
-            }
+        let json = if text.trim() == "null" { "{}" } else { &text };
+        let reason = match go_json::from_slice::<Response>(json.as_bytes()) {
+            Ok(answer) if !answer.err.is_empty() => answer.err,
             Ok(answer) if status.is_success() => return Ok(answer),
             _ => format!("{status}: {}", text.trim()),
         };
-        Err(self.refusal(format!("{path}: {reason:.500}")))
+        Err(self.refusal(format!("{path}: {reason:.500}"), status))
     }
 
-    fn refusal(&self, reason: String) -> PluginError {
+    fn refusal(&self, reason: String, status: StatusCode) -> PluginError {
         PluginError::Refused {
             plugin: self.name.clone(),
             reason,
+            status,
         }
     }
-}
-
-/// Returns the plugins on this host, without contacting them.
-pub fn names() -> BTreeSet<String> {
-    // Only root may read the sockets' directory.
-    let directories = SPECS
-        .into_iter()
-        .chain([SOCKETS])
-        .flat_map(std::fs::read_dir);
-    let names = directories
-        .flatten()
-        .flatten()
-        .filter_map(|it| Some(it.path().file_stem()?.to_str()?.to_owned()));
-    names
-        .filter(|name| matches!(address(name), Ok(Some(_))))
-        .collect()
-}
-
-fn address(name: &str) -> io::Result<Option<String>> {
-    if name.contains(['/', '\0']) || name.starts_with('.') {
-        return Ok(None);
-    }
-    let files = |directory: &str, kind: &str| {
-        [
-            format!("{directory}/{name}.{kind}"),
-            format!("{directory}/{name}/{name}.{kind}"),
-        ]
-    };
-    if let Some(socket) = files(SOCKETS, "sock")
-        .iter()
-        .find(|it| Path::new(it).exists())
-    {
-        return Ok(Some(format!("unix://{socket}")));
-    }
-    for file in SPECS
-        .into_iter()
-        .flat_map(|it| [files(it, "spec"), files(it, "json")])
-        .flatten()
-    {
-        let Some(text) = if_exists::found(std::fs::read_to_string(&file))? else {
-            continue;
-        };
-        if Path::new(&file).extension() == Some("spec".as_ref()) {
-            return Ok(Some(text));
-        }
-        let spec: Value = serde_json::from_str(&text)?;
-        return match spec["Addr"].as_str() {
-            Some(address) if spec["TLSConfig"].is_null() => Ok(Some(address.to_owned())),
-            _ => Err(io::Error::other(format!(
-                "{file} must have `Addr`, and `TLSConfig` is not supported"
-            ))),
-        };
-    }
-    Ok(None)
 }
 
 fn unreachable(plugin: &str, error: &(dyn std::error::Error + 'static)) -> PluginError {

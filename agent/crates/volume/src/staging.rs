@@ -16,8 +16,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use nix::errno::Errno;
-use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
 use nix::unistd::syncfs;
 use tokio::runtime::Handle;
 use wharfie_model::time::Timestamp;
@@ -25,6 +23,7 @@ use wharfie_model::volume::VolumeSpec;
 use wharfie_sys::durable;
 use wharfie_sys::tasks;
 
+use super::swap::{self, Swap};
 use super::{
     DataLock, RECORD, StoredVolume, VolumeError, Volumes, checked, delete, io_error, mounts,
 };
@@ -82,12 +81,13 @@ impl Volumes {
             locked
                 .iter()
                 .try_for_each(|(staged, name, _)| staged.prepare(name.clone(), now))?;
-            locked.iter().try_for_each(|(staged, name, _)| {
-                let target = volumes.directory(name);
-                staged
-                    .exchange(&target)
-                    .map_err(io_error("replace", &target))
-            })
+            let swaps = locked
+                .iter()
+                .map(|(staged, name, _)| Swap::new(&staged.path, volumes.directory(name)));
+            (swaps
+                .collect::<io::Result<Vec<_>>>()
+                .and_then(|swaps| swap::all(&volumes.root, &swaps)))
+            .map_err(io_error("replace volumes in", &volumes.root))
         })
         .await
     }
@@ -156,8 +156,8 @@ impl StagedVolume {
                 }
                 staged.write_record(&new_record(&name, now))?;
                 let target = volumes.root.join(format!("{RESTORED}{name}"));
-                staged
-                    .exchange(&target)
+                Swap::new(&staged.path, target.clone())
+                    .and_then(|it| swap::all(&volumes.root, &[it]))
                     .map_err(io_error("create", &target))
             })
             .await
@@ -177,16 +177,6 @@ impl StagedVolume {
     fn write_record(&self, stored: &StoredVolume) -> Result<(), VolumeError> {
         let path = self.path.join(RECORD);
         durable::write(&path, stored).map_err(io_error("write", &path))
-    }
-
-    /// Swaps the directory with `target`, or renames it if `target` does not exist.
-    fn exchange(&self, target: &Path) -> io::Result<()> {
-        let exchange = RenameFlags::RENAME_EXCHANGE;
-        match renameat2(AT_FDCWD, &self.path, AT_FDCWD, target, exchange) {
-            Err(Errno::ENOENT) => fs::rename(&self.path, target)?,
-            exchanged => exchanged?,
-        }
-        File::open(&*self.volumes.root)?.sync_all()
     }
 }
 

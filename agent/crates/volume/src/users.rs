@@ -16,7 +16,6 @@ use wharfie_sys::error_chain::ErrorChain;
 use wharfie_sys::tasks;
 
 use super::options::MountOptions;
-use super::plugin::Plugin;
 use super::{VolumeError, Volumes, mounts};
 
 /// How long a container's release waits. An unmount that waits for a server continues afterwards.
@@ -93,7 +92,7 @@ impl Volumes {
         let Some(driver) = self.shared_plugin(name).await.filter(|_| !is_starting) else {
             return Ok(None);
         };
-        Plugin::activate(&driver).await?;
+        self.plugin(&driver).await?;
         Ok(Some(match subpath {
             // Nothing is there, so `cp` fails rather than write to another directory.
             Some(_) => self.directory(name).join("not-mounted"),

@@ -291,6 +291,27 @@ impl Client {
         decode(path, response).await
     }
 
+    /// Sends a request with the credentials for an image's registry, and decodes the JSON response.
+    /// With a body, it is a `POST`.
+    pub async fn with_login<T: DeserializeOwned>(
+        &self,
+        image: &str,
+        path: &str,
+        body: Option<&impl Serialize>,
+    ) -> Result<T, ApiError> {
+        let mut request = match body {
+            Some(body) => build_request(Method::POST, path, Some(encode(path, body)?))?,
+            None => build_request(Method::GET, path, None)?,
+        };
+        let login = hyper::header::HeaderValue::try_from(credentials::for_image(image));
+        let login = login.map_err(|source| ApiError::Request {
+            path: path.to_owned(),
+            source: source.into(),
+        })?;
+        request.headers_mut().insert("X-Registry-Auth", login);
+        decode(path, self.exchange(request).await?).await
+    }
+
     /// Like [`Self::get`], but returns `None` for status 404.
     pub async fn get_optional<T: DeserializeOwned>(
         &self,

@@ -1,5 +1,5 @@
 //! Transfers backups between files and the node. The node only handles unencrypted archives. Files
-//! are optionally encrypted by the client, so the passphrase never leaves this host.
+//! are optionally encrypted by the client, so their passphrase never leaves this host.
 
 mod running;
 

@@ -40,6 +40,7 @@ mod network;
 mod node;
 mod pause;
 mod plan;
+mod plugin;
 mod port;
 mod prune;
 mod ps;
@@ -122,6 +123,7 @@ pub(crate) enum Command {
     Builder(builder::Args),
     Container(container::Args),
     Ingress(ingress::Args),
+    Plugin(plugin::Args),
     Repository(repository::Args),
     Volume(volume::Args),
     Volumes(volumes::Args),
@@ -192,6 +194,7 @@ impl Command {
             Self::Image(args) => args.run(context).await,
             Self::Container(args) => args.run(context).await,
             Self::Ingress(args) => args.run(context).await,
+            Self::Plugin(args) => args.run(context).await,
             Self::Repository(args) => args.run(context).await,
             Self::Volume(args) => args.run(context).await,
             Self::Volumes(args) => args.run(context).await,

@@ -21,6 +21,7 @@ use crate::id::{ContainerId, NetworkId, NodeId, TaskId};
 use crate::join::Join;
 use crate::network::{Ipv6Subnet, NetworkDriver, ParentInterface};
 use crate::node::Role;
+use crate::plugin::Plugin;
 use crate::service::RestartPolicy;
 use crate::task::{DesiredState, StopRequest};
 use crate::time::Timestamp;
@@ -58,6 +59,9 @@ pub struct Assignment {
     #[serde(default)]
     pub http: HttpIngress,
     pub volumes: Vec<AssignedVolume>,
+    /// The managed plugins. Identical on all nodes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub plugins: Vec<Arc<Plugin>>,
     /// Contents of the granted secrets and configs, by final name.
     pub secrets: BTreeMap<String, Vec<u8>>,
     pub configs: BTreeMap<String, Vec<u8>>,

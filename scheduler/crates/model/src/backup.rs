@@ -1,6 +1,7 @@
 //! The backup repository, the backup policy of a volume, and the results of its backups.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -56,7 +57,7 @@ pub struct Retention {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct RepositoryAccess {
-    /// In restic's notation. A URL may contain a password.
+    /// In restic's notation, or `node:NAME`. A URL may contain a password.
     pub location: Secret,
     pub password: Secret,
     /// The ID of the key that the password opens, which saves trying the others.
@@ -65,6 +66,20 @@ pub struct RepositoryAccess {
     /// The credentials of the storage, such as `AWS_ACCESS_KEY_ID`.
     #[serde(default)]
     pub environment: BTreeMap<String, Secret>,
+    /// Set by the manager for the location `node:NAME`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<RepositoryNode>,
+}
+
+/// The node that keeps the repository in its data root.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct RepositoryNode {
+    pub id: NodeId,
+    /// For workers, which do not know the other nodes.
+    pub address: Option<SocketAddr>,
+    /// The node serves only requests with this token.
+    pub token: Secret,
 }
 
 impl RepositoryAccess {

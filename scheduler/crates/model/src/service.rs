@@ -19,6 +19,7 @@ use super::schedule::{JobState, Schedule};
 use super::task::{StopRequest, WaitsFor};
 use super::time::Timestamp;
 use super::volume::VolumeSpec;
+use crate::backup::BackupPolicy;
 
 /// Docker Compose label that holds a resource's project.
 pub const PROJECT_LABEL: &str = "com.docker.compose.project";
@@ -242,6 +243,9 @@ pub struct UpdatePolicy {
     pub canary: Option<Canary>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupHooks>,
+    /// The `backup` of each bind mount, by its source.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub bind_backups: BTreeMap<String, BackupPolicy>,
 }
 
 /// Commands that run in a container before and after each backup of its volumes. Without them, the

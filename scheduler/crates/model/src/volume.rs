@@ -19,7 +19,7 @@ pub const STORAGE_UNAVAILABLE: &str = "the storage is unavailable";
 pub struct VolumeSpec {
     /// Final name, e.g. `shop_data`.
     pub name: String,
-    /// `local` is the only driver.
+    /// `local`, or the name of a plugin.
     pub driver: String,
     /// `type`, `o` and `device` as for mount(8).
     pub driver_opts: BTreeMap<String, String>,
@@ -38,6 +38,9 @@ pub struct VolumeSpec {
     /// restored on another node. Cleared when the node reports the new name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub set_aside_from: Option<String>,
+    /// Whether the volume only stands for a bind mount with `backup`, whose source is its `device`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_for_bind: bool,
 }
 
 impl VolumeSpec {
@@ -50,6 +53,11 @@ impl VolumeSpec {
     /// Returns the name of the volume plugin, or `None` for the `local` driver.
     pub fn plugin(&self) -> Option<&str> {
         Some(self.driver.as_str()).filter(|driver| !matches!(*driver, "" | "local"))
+    }
+
+    /// Returns the source of the bind mount that the volume [stands for](Self::is_for_bind).
+    pub fn bind_source(&self) -> Option<&str> {
+        self.host_device().filter(|_| self.is_for_bind)
     }
 
     /// Returns whether both definitions lead to the same files.

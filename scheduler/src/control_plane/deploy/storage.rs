@@ -37,6 +37,7 @@ pub(super) fn check(
                 "Give each node its own volume, such as `name: \"data-{{.Node.Hostname}}\"`.",
             );
         }
+        check_bind_backups(state, stack, spec)?;
         match spec.container.on_node_loss {
             Some(NodeLossPolicy::Replace) => {
                 let volume = local.first().map(|it| format!("volume {}", it.name));
@@ -53,6 +54,45 @@ pub(super) fn check(
             Some(NodeLossPolicy::Restore) => check_restorable(state, stack, spec)?,
             Some(NodeLossPolicy::Wait) | None => {}
         }
+    }
+    Ok(())
+}
+
+fn check_bind_backups(
+    state: &State,
+    stack: &Stack,
+    spec: &ServiceSpec,
+) -> Result<(), CommandError> {
+    for (path, policy) in &spec.policy.bind_backups {
+        let mut others = stack
+            .services
+            .values()
+            .filter_map(|it| it.policy.bind_backups.get(path));
+        let (fact, remedy) = if state.repository.is_none() {
+            (
+                "there is no backup repository",
+                "Set one with `wharfie repository set LOCATION`.",
+            )
+        } else if !bind_mounts(&spec.container).any(|it| it.path == *path) {
+            (
+                "it is a system directory, which every node has",
+                "Mount a directory that holds only the service's data.",
+            )
+        } else if others.any(|it| it != policy) {
+            (
+                "another service gives it other settings",
+                "Set `backup` in only one of them.",
+            )
+        } else {
+            continue;
+        };
+        return refuse(
+            format!(
+                "bind mount {path} of service {} has `backup`, but {fact}",
+                spec.name
+            ),
+            remedy,
+        );
     }
     Ok(())
 }
@@ -193,6 +233,13 @@ pub(in crate::control_plane) fn with_current_settings(state: &State, mut stack: 
     }
     for service in stack.services.values_mut() {
         let deployed = state.service_named(&stack.name, &service.name);
+        for mount in bind_mounts(&service.container).filter(|it| it.is_writable) {
+            if let Some(policy) =
+                deployed.and_then(|it| it.spec.policy.bind_backups.get(&mount.path))
+            {
+                service.policy.bind_backups.insert(mount.path, *policy);
+            }
+        }
         for (name, spec) in &mut service.volume_templates {
             keep(
                 spec,

@@ -119,7 +119,7 @@ pub enum RestoreStep {
 #[serde(rename_all = "snake_case")]
 pub enum Source {
     Repository {
-        access: RepositoryAccess,
+        access: Box<RepositoryAccess>,
         snapshot: String,
         name: String,
     },

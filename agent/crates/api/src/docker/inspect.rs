@@ -443,7 +443,21 @@ pub(super) fn mount_rows(view: &View<'_>) -> Vec<Mount> {
         .mounts
         .iter()
         .chain(&view.details.borrowed_mounts)
-        .filter_map(|mount| mounts::row(mount, &volume_path));
+        .filter_map(|mount| mounts::row(mount, &volume_path))
+        .map(|row| {
+            match view
+                .state
+                .volumes
+                .get(&row.name)
+                .and_then(|it| it.spec.plugin())
+            {
+                Some(plugin) => Mount {
+                    driver: plugin.into(),
+                    ..row
+                },
+                None => row,
+            }
+        });
     let anonymous = view
         .details
         .anonymous_volumes

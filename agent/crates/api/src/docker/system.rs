@@ -1,9 +1,8 @@
-//! Information about the engine: ping, version, info, plugins; login.
+//! Information about the engine: ping, version, info; login.
 
 use std::collections::BTreeMap;
 
 use http::{HeaderValue, Response, StatusCode, header};
-use wharfie_api_types::docker::config::Empty;
 use wharfie_api_types::docker::system::{
     AddressPool, AuthConfig, AuthResponse, Component, FirewallBackend, PlatformName, Plugins,
     RegistryConfig, RegistryIndex, Runtime, SystemInfo, SystemVersion,
@@ -249,11 +248,6 @@ fn os_release(text: &str, key: &str) -> String {
         .unwrap_or("Linux")
         .trim_matches('"')
         .to_owned()
-}
-
-/// `GET /plugins`
-pub(crate) fn plugins() -> ApiResult {
-    response::json(&Vec::<Empty>::new())
 }
 
 /// `POST /auth`

@@ -257,7 +257,7 @@ pub(super) async fn ensure(
         labels,
         ..VolumeSpec::default()
     };
-    volume_plugins::resolve_scope(&context.state(), &mut spec).await?;
+    volume_plugins::resolve_scope(context, &mut spec).await?;
     let is_known = |option: &str| {
         spec.plugin().is_some() || matches!(option, "type" | "o" | "device" | "size")
     };

@@ -33,10 +33,30 @@ endpoints! {
             state: None, node: Receiver, token: Deny, session: Deny, peer: Deny;
         BuildkitGrpc = POST "/grpc",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Deny;
-        ListPlugins = GET "/plugins",
-            state: None, node: Receiver, token: Deny, session: Deny, peer: Deny;
-        InspectPlugin { name } = GET "/plugins/{*name}/json",
-            state: None, node: Receiver, token: Deny, session: Deny, peer: Deny;
+    }
+}
+
+endpoints! {
+    /// Managed plugins.
+    enum PluginEndpoint {
+        List = GET "/plugins",
+            state: Response, node: Receiver, token: Deny, session: Deny, peer: Deny;
+        Inspect { name } = GET "/plugins/{*name}/json",
+            state: Response, node: Receiver, token: Deny, session: Deny, peer: Deny;
+        Privileges = GET "/plugins/privileges",
+            state: Lookup, node: Manager, token: Deny, session: Deny, peer: Deny;
+        Pull = POST "/plugins/pull",
+            state: Lookup, node: Manager, token: Deny, session: Deny, peer: Deny;
+        Upgrade { name } = POST "/plugins/{*name}/upgrade",
+            state: Lookup, node: Manager, token: Deny, session: Deny, peer: Deny;
+        Enable { name } = POST "/plugins/{*name}/enable",
+            state: Lookup, node: Manager, token: Deny, session: Deny, peer: Deny;
+        Disable { name } = POST "/plugins/{*name}/disable",
+            state: Lookup, node: Manager, token: Deny, session: Deny, peer: Deny;
+        Set { name } = POST "/plugins/{*name}/set",
+            state: Lookup, node: Manager, token: Deny, session: Deny, peer: Deny;
+        Delete { name } = DELETE "/plugins/{*name}",
+            state: Lookup, node: Manager, token: Deny, session: Deny, peer: Deny;
     }
 }
 

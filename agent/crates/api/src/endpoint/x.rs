@@ -7,6 +7,7 @@ use scheduler::drain::DrainStatus;
 use scheduler::reconcile::data::survey::Listing;
 use scheduler::status::StackStatus;
 use scheduler::why::Why;
+use wharfie_api_types::docker::plugin::PluginStatus;
 use wharfie_api_types::x::build::{BuildEvent, ContextListing, MissingFiles};
 use wharfie_api_types::x::cluster::{
     CaView, ClusterInfo, InitRequest, JoinRequest, JoinResponse, LeaveRequest, LockAnswer,
@@ -32,6 +33,7 @@ use wharfie_api_types::x::ui::{CreatedUiToken, NewUiToken, UiTokenView};
 use wharfie_api_types::x::volume::{AdoptRequest, DiscardRequest, MoveRequest};
 use wharfie_build_input::BuildRequest;
 use wharfie_model::backup::{RepositoryAccess, Snapshot};
+use wharfie_model::cluster::Secret;
 use wharfie_model::id::ContainerId;
 use wharfie_model::run::FormerContainer;
 
@@ -455,6 +457,14 @@ described_endpoints! {
         ReceiveVolume { name } = POST "/x/host/volumes/{name}/receive",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,
             request: Archive, response: Lines<CopyReceipt>;
+        /// Returns the status of each managed plugin on this host, by its ID.
+        PluginStatuses = GET "/x/host/plugins",
+            state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,
+            request: Empty, response: Json<BTreeMap<String, PluginStatus>>;
+        /// Lets this host keep a backup repository, and returns the token that gives access to it.
+        RepositoryToken = POST "/x/host/repository/token",
+            state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,
+            request: Empty, response: Json<Secret>;
         /// Returns the ID of a backup repository, as this host finds it.
         OpenRepository = POST "/x/host/repository",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,

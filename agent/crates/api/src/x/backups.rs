@@ -5,6 +5,7 @@
 mod jobs;
 pub(crate) mod schedule;
 
+use std::path::Path;
 use std::sync::Arc;
 
 use futures::future::try_join_all;
@@ -12,7 +13,8 @@ use scheduler::backups;
 use scheduler::control_plane::Command;
 use wharfie_api_types::x::snapshot::RepositoryView;
 use wharfie_cluster::identity::new_secret;
-use wharfie_model::backup::{BackupStatus, Repository, RepositoryAccess, Snapshot};
+use wharfie_model::backup::{BackupStatus, Repository, RepositoryAccess, RepositoryNode, Snapshot};
+use wharfie_model::cluster::Secret;
 use wharfie_model::node::{Node, NodeState};
 use wharfie_sys::clock::wall_time;
 use wharfie_sys::time_format::rfc3339_seconds;
@@ -22,7 +24,7 @@ use super::volumes::snapshots::{refusal, repository, restic, take};
 use crate::endpoint::body::{Empty, Json};
 use crate::error::{EngineError, bad_request};
 use crate::response::ApiResult;
-use crate::{Context, proxy};
+use crate::{Context, node_repository, proxy};
 
 /// `GET /x/repository`
 pub(super) fn inspect(context: &Context) -> ApiResult<Json<RepositoryView>> {
@@ -43,19 +45,8 @@ pub(super) fn inspect(context: &Context) -> ApiResult<Json<RepositoryView>> {
 
 /// `PUT /x/repository`
 pub(super) async fn set(context: &Context, given: RepositoryAccess) -> ApiResult<Empty> {
-    let location = given.location.reveal();
-    let directory = location
-        .strip_prefix("local:")
-        .or((location.starts_with('/') || !location.contains(':')).then_some(location));
-    if directory
-        .map(std::path::Path::new)
-        .is_some_and(|it| it.is_relative() || it.starts_with(&context.data_root))
-    {
-        return Err(bad_request(
-            "a repository's directory must be an absolute path outside of the data root",
-        ));
-    }
-    let (state, owner) = (context.state(), restic(context, &given));
+    let given = locate(context, given).await?;
+    let (state, owner) = (context.state(), restic(context, &given)?);
     let id = owner.open_or_create().await?;
     let known = state.repository.as_ref().filter(|it| it.id == id);
     let known = known.map(|it| RepositoryAccess {
@@ -64,7 +55,7 @@ pub(super) async fn set(context: &Context, given: RepositoryAccess) -> ApiResult
         ..given.clone()
     });
     let access = match known {
-        Some(access) if restic(context, &access).id().await.is_ok() => access,
+        Some(access) if restic(context, &access)?.id().await.is_ok() => access,
         _ => owner.add_key(new_secret()).await?,
     };
     let mut checks = Vec::new();
@@ -88,6 +79,57 @@ pub(super) async fn set(context: &Context, given: RepositoryAccess) -> ApiResult
         })
         .await?;
     Ok(Empty)
+}
+
+/// Checks a location, and resolves `node:NAME`.
+async fn locate(
+    context: &Context,
+    given: RepositoryAccess,
+) -> Result<RepositoryAccess, EngineError> {
+    let location = given.location.reveal();
+    let is_path = location.starts_with('/') || !location.contains(':');
+    let directory = location
+        .strip_prefix("local:")
+        .or(is_path.then_some(location))
+        .map(Path::new);
+    let id = match (location.strip_prefix("node:"), directory) {
+        (Some(name), _) => super::volumes::node_id(context, name)?,
+        // `cluster restore` on the host that has kept the repository.
+        (_, Some(it)) if it == context.data_root.join(node_repository::DIRECTORY) => {
+            context.node.clone()
+        }
+        (_, Some(it)) if it.is_relative() || it.starts_with(&context.data_root) => {
+            return Err(bad_request(
+                "a repository's directory must be an absolute path outside of the data root",
+            ));
+        }
+        (None, _) => {
+            return Ok(RepositoryAccess {
+                node: None,
+                ..given
+            });
+        }
+    };
+    let state = context.state();
+    let node = state
+        .nodes
+        .get(&id)
+        .filter(|it| it.state() == NodeState::Ready);
+    let node =
+        node.ok_or_else(|| EngineError::Unavailable(format!("the node of {location} is down")))?;
+    let token = match proxy::node_target(context, &state, &id) {
+        Some(target) => proxy::post_json(context, &target, "/x/host/repository/token", &()).await?,
+        None => node_repository::token(&context.data_root)?,
+    };
+    Ok(RepositoryAccess {
+        location: Secret::new(format!("node:{}", node.name())),
+        node: Some(RepositoryNode {
+            id,
+            address: node.address,
+            token,
+        }),
+        ..given
+    })
 }
 
 /// A directory that only one host has would be lost with that host.
@@ -125,7 +167,7 @@ pub(super) async fn unset(context: &Context) -> ApiResult<Empty> {
 /// `GET /x/snapshots`
 pub(super) async fn list(context: &Context) -> ApiResult<Json<Vec<Snapshot>>> {
     Ok(Json(
-        restic(context, &repository(&context.state())?.access)
+        restic(context, &repository(&context.state())?.access)?
             .snapshots()
             .await?,
     ))

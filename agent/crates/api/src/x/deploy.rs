@@ -87,7 +87,7 @@ impl Prepared {
         wait_for_restored_workers(context).await?;
         let state = context.state();
         let selected = options.dependencies.select(&stack, &options.services);
-        crate::volume_plugins::resolve_scopes(&state, &mut stack).await?;
+        crate::volume_plugins::resolve_scopes(context, &mut stack).await?;
         linked_paths::check(&state, &stack, &selected).await?;
         let survey = host_paths::survey(context, &stack).await;
         host_paths::check_available(&state, &stack, &selected, &survey)?;

@@ -12,6 +12,7 @@ use crate::Context;
 use crate::docker::{container_details, events, prune};
 use crate::endpoint::body::Json;
 use crate::endpoint::{DataEndpoint, HostEndpoint, StackEndpoint, ViewEndpoint};
+use crate::node_repository;
 use crate::request::ApiRequest;
 use crate::response::ApiResult;
 use crate::stuck_removal;
@@ -128,7 +129,9 @@ pub(crate) async fn host(
         E::SendVolume { name } => volumes::host_send(&context, request, name).await,
         E::ReceiveVolume { name } => volumes::passes::receive(&context, name, request.take_body()).await,
         E::WriteVolume { name } => volumes::host_write(&context, request, name).await,
-        E::OpenRepository => Ok(Json(snapshots::restic(&context, &request.json().await?).id().await?)),
+        E::PluginStatuses => Ok(Json(context.plugins.statuses())),
+        E::RepositoryToken => node_repository::token(&context.data_root).map(Json),
+        E::OpenRepository => Ok(Json(snapshots::restic(&context, &request.json().await?)?.id().await?)),
         E::TakeSnapshot => snapshots::capture::run(&context, request.json().await?).await.map(Json),
         E::RestoreSnapshots => Ok(snapshots::fetch::serve(context, request.take_body())),
         E::Shutdown => super::shut_down_host(&context).await,

@@ -329,7 +329,7 @@ pub(super) async fn discard(
     Ok(Empty)
 }
 
-fn node_id(context: &Context, name: &str) -> Result<NodeId, EngineError> {
+pub(super) fn node_id(context: &Context, name: &str) -> Result<NodeId, EngineError> {
     Ok(match name {
         "self" => context.node.clone(),
         name => find_node(&context.state(), name)?.id.clone(),

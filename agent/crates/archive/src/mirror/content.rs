@@ -94,7 +94,8 @@ pub(super) fn check_deadline(deadline: Option<Instant>) -> io::Result<()> {
     }
 }
 
-fn check_room(file: &File) -> io::Result<()> {
+/// Fails with [`io::ErrorKind::StorageFull`] if the file's disk has only the space left that is reserved for volumes.
+pub fn check_room(file: &File) -> io::Result<()> {
     let disk = rustix::fs::fstatvfs(file)?;
     if disk.f_bavail * disk.f_frsize < (disk.f_blocks / 10 * disk.f_frsize).min(MAX_RESERVED_BYTES)
     {

@@ -4,16 +4,16 @@
 //! These functions block, and their caller holds the volume's data lock.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use nix::mount::MsFlags;
 use nix::sys::statfs::statfs;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 use tokio::runtime::Handle;
 use wharfie_model::volume::VolumeSpec;
 use wharfie_sys::{durable, if_exists};
 
+use super::protocol::Request;
 use super::{Plugin, PluginError};
 use crate::options::MountOptions;
 use crate::{VolumeError, Volumes, io_error, mounts};
@@ -76,7 +76,9 @@ impl Volumes {
         // The node that has created it in the plugin may be down.
         let unused = || {
             let plugin = self.read(name).ok()?.spec.plugin()?.to_owned();
-            super::names().contains(&plugin).then(|| Record {
+            (super::names().contains(&plugin)
+                || matches!(self.managed_plugin(&plugin), Ok(Some(_))))
+            .then(|| Record {
                 plugin,
                 mounts: BTreeMap::new(),
             })
@@ -98,7 +100,7 @@ impl Volumes {
     /// Also removes this node's bind mounts of the volume.
     fn session<'a>(&self, volume: &'a str, record: Record) -> Result<Session<'a>, VolumeError> {
         mounts::detach_below(&self.directory(volume))?;
-        let plugin = Handle::current().block_on(Plugin::activate(&record.plugin))?;
+        let plugin = Handle::current().block_on(self.plugin(&record.plugin))?;
         Ok(Session {
             volume,
             plugin,
@@ -124,7 +126,13 @@ impl Session<'_> {
         self.unmount().await?;
         if !self.plugin.has(self.volume).await? {
             self.plugin
-                .call("Create", json!({"Name": self.volume, "Opts": options}))
+                .call(
+                    "Create",
+                    Request {
+                        opts: Some(options),
+                        ..Request::of(self.volume)
+                    },
+                )
                 .await?;
         }
         let id = hex::encode(rand::random::<[u8; 32]>());
@@ -132,18 +140,18 @@ impl Session<'_> {
         self.save()?;
         let answer = self
             .plugin
-            .call("Mount", json!({"Name": self.volume, "ID": id}))
+            .call("Mount", Request::of_mount(self.volume, &id))
             .await;
-        // Many plugins count mounts, so an `Unmount` would take away that of another host.
+        // Many plugins count mounts, so an `Unmount` would take away another host's mount.
         if let Err(PluginError::Refused { .. }) = answer {
             self.record.mounts.remove(&id);
             self.save()?;
         }
-        let path = answer?["Mountpoint"]
-            .as_str()
-            .filter(|it| Path::new(it).is_absolute())
-            .map(str::to_owned);
-        Ok(path.ok_or_else(|| self.plugin.refusal("it has returned no mount point".into()))?)
+        Ok(self
+            .plugin
+            .host_path(answer?.mountpoint)?
+            .display()
+            .to_string())
     }
 
     /// Returns the plugin's last refusal, if any. That ID is kept for another attempt.
@@ -152,7 +160,7 @@ impl Session<'_> {
         for (id, refusals) in std::mem::take(&mut self.record.mounts) {
             match self
                 .plugin
-                .call("Unmount", json!({"Name": self.volume, "ID": id}))
+                .call("Unmount", Request::of_mount(self.volume, &id))
                 .await
             {
                 Err(error @ PluginError::Refused { .. }) => {
@@ -170,12 +178,8 @@ impl Session<'_> {
 
     async fn remove(&mut self) -> Result<(), VolumeError> {
         self.unmount().await?;
-        match self
-            .plugin
-            .call("Remove", json!({"Name": self.volume}))
-            .await
-        {
-            Err(error) if self.plugin.has(self.volume).await? => Err(error.into()),
+        match self.plugin.call("Remove", Request::of(self.volume)).await {
+            Err(error) if !self.plugin.lacks(self.volume).await => Err(error.into()),
             // Another node may have removed it.
             Ok(_) | Err(_) => Ok(()),
         }

@@ -209,6 +209,13 @@ const EXAMPLES: &[(&str, &[Example])] = &[
         )],
     ),
     (
+        "plugin",
+        &[(
+            "Install a plugin under a short name, with a setting",
+            "plugin install --alias sshfs example/sshfs DEBUG=1",
+        )],
+    ),
+    (
         "repository",
         &[
             (

@@ -53,6 +53,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
             "builder",
             "volume",
             "repository",
+            "plugin",
             "network",
             "ingress",
             "secret",

@@ -31,7 +31,7 @@ enum Command {
         passphrase: PassphraseArgs,
         #[command(flatten)]
         credentials: CredentialArgs,
-        /// As for restic: `s3:HOST/BUCKET`, `sftp:USER@HOST:PATH`, `rest:URL`, or a directory
+        /// `node:NAME`, or as for restic: `s3:HOST/BUCKET`, `sftp:USER@HOST:PATH`, `rest:URL`, or a directory
         location: String,
     },
     /// Display the repository, and any problems with backups
@@ -62,6 +62,7 @@ impl CredentialArgs {
             location: Secret::new(location),
             password: Secret::new(passphrase),
             key: None,
+            node: None,
             environment: self.env.iter().map(variable).collect::<Result<_, _>>()?,
         })
     }

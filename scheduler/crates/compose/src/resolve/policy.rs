@@ -35,8 +35,12 @@ pub(crate) const SERVICE_SETTINGS: [&str; 15] = [
 
 impl Resolver<'_> {
     pub(super) fn policy(&mut self, service: &Node) -> UpdatePolicy {
+        let bind_backups = self.bind_backups(service);
         let Some(settings) = service.get(Allowances::KEY) else {
-            return UpdatePolicy::default();
+            return UpdatePolicy {
+                bind_backups,
+                ..UpdatePolicy::default()
+            };
         };
         UpdatePolicy {
             min_healthy: self.policy_duration(settings, "min_healthy"),
@@ -47,6 +51,7 @@ impl Resolver<'_> {
             follow: self.follow(settings),
             canary: self.canary(service, settings),
             backup: self.backup(settings),
+            bind_backups,
         }
     }
 

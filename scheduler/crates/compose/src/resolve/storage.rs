@@ -1,10 +1,12 @@
 //! Resolves the settings of `x-wharfie` that let data survive its host: `shared`, a volume's `backup`
 //! and `snapshot`, and `on_node_loss`.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
 use wharfie_model::backup::{BackupPolicy, Retention};
+use wharfie_model::content_template::is_template;
 use wharfie_model::fencing::NodeLossPolicy;
 use wharfie_model::volume::VolumeSpec;
 use wharfie_syntax::value;
@@ -16,7 +18,7 @@ use crate::lint::Allowances;
 /// The keys of `x-wharfie` in a top-level volume.
 pub(crate) const VOLUME_SETTINGS: [&str; 4] = ["allow", "backup", "shared", "snapshot"];
 /// The keys of `x-wharfie` in an item of a service's `volumes`.
-pub(crate) const MOUNT_SETTINGS: [&str; 2] = ["allow", "shared"];
+pub(crate) const MOUNT_SETTINGS: [&str; 3] = ["allow", "backup", "shared"];
 
 impl Resolver<'_> {
     pub(super) fn on_node_loss(&mut self, service: &Node) -> Option<NodeLossPolicy> {
@@ -54,6 +56,22 @@ impl Resolver<'_> {
             }
         }
         targets
+    }
+
+    /// Returns the `backup` of each bind mount, by its source.
+    pub(super) fn bind_backups(&mut self, service: &Node) -> BTreeMap<String, BackupPolicy> {
+        let mut policies = BTreeMap::new();
+        for mount in mounts(service) {
+            let Some(node) = setting(mount, "backup") else {
+                continue;
+            };
+            if let Some((title, help)) = bind_backup_problem(service, mount) {
+                self.problems.error(node.span, title).set_help(help);
+            } else if let Some(source) = text(mount, "source") {
+                policies.insert(source, self.backup_policy(node));
+            }
+        }
+        policies
     }
 
     /// Reports unmarked mounts of a shared directory. No node would check their storage.
@@ -246,6 +264,34 @@ fn backup_problem(spec: &VolumeSpec) -> Option<Problem> {
         Some((
             "`backup` does not apply to volumes in memory",
             "remove `backup` or `driver_opts`",
+        ))
+    } else {
+        None
+    }
+}
+
+fn bind_backup_problem(service: &Node, mount: &Node) -> Option<Problem> {
+    if mount.get_str("type") != Some("bind") {
+        Some((
+            "`backup` applies only to bind mounts here",
+            "for a named volume, set it in the top-level `volumes`",
+        ))
+    } else if setting(mount, "shared").and_then(boolean) == Some(true) {
+        Some((
+            "`backup` does not apply to shared bind mounts",
+            "use the snapshots of the storage system",
+        ))
+    } else if mount.get_bool("read_only") == Some(true) {
+        Some((
+            "`backup` does not apply to read-only bind mounts",
+            "set it in the service that writes to the directory",
+        ))
+    } else if deploy::mode(service).is_on_each_node()
+        || mount.get_str("source").is_some_and(is_template)
+    {
+        Some((
+            "`backup` needs a single directory, but each container has its own",
+            "use a named volume with a template in its `name`",
         ))
     } else {
         None

@@ -46,9 +46,13 @@ fn added_resources(from: &State, to: &State, at: Timestamp, action: &str, events
             );
         }
     }
-    for (name, _) in to.volumes.unshared(&from.volumes) {
+    for (name, volume) in to.volumes.unshared(&from.volumes) {
         if !from.volumes.contains_key(name) {
-            push(EventType::Volume, name, &[("driver", "local")]);
+            push(
+                EventType::Volume,
+                name,
+                &[("driver", volume.spec.plugin().unwrap_or("local"))],
+            );
         }
     }
 }
@@ -272,7 +276,8 @@ impl Run<'_> {
             let MountSource::Volume { name, .. } = &mount.source else {
                 continue;
             };
-            let mut attributes = vec![("driver", "local")];
+            let plugin = self.state.volumes.get(name).and_then(|it| it.spec.plugin());
+            let mut attributes = vec![("driver", plugin.unwrap_or("local"))];
             if edge == RunEdge::Start {
                 attributes.extend([
                     ("destination", mount.target.as_str()),

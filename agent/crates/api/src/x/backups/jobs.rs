@@ -78,7 +78,7 @@ impl Job {
         state: &State,
         repository: &Repository,
     ) -> Result<Outcome, EngineError> {
-        let restic = restic(context, &repository.access);
+        let restic = restic(context, &repository.access)?;
         Ok(match self {
             Self::Snapshot(names) => {
                 let destination = Destination::Repository {
@@ -135,7 +135,7 @@ async fn save_state(
         node: &context.description.hostname,
         contents: &contents,
     };
-    Ok(restic(context, &repository.access)
+    Ok(restic(context, &repository.access)?
         .back_up_state(snapshot, &sealed)
         .await?)
 }

@@ -22,27 +22,56 @@ use scheduler::state::State;
 use wharfie_backup::restic::{Restic, ResticError};
 use wharfie_model::backup::{Repository, RepositoryAccess};
 use wharfie_model::id::NodeId;
+use wharfie_model::node::NodeState;
 
 use crate::Context;
 use crate::error::EngineError;
+use crate::node_repository::gateway;
 
 /// The directory in the data root: see [`store`].
 const DIRECTORY: &str = "snapshots";
 
+/// Returns the repository, with the current address of its node if it has one.
 pub(in crate::x) fn repository(state: &State) -> Result<Arc<Repository>, EngineError> {
-    (state.repository.clone()).ok_or_else(|| {
+    let missing = || {
         refusal(
             "there is no backup repository".into(),
             "Set one with `wharfie repository set LOCATION`.",
         )
-    })
+    };
+    let mut repository = state.repository.clone().ok_or_else(missing)?;
+    if let Some(node) = &mut Arc::make_mut(&mut repository).access.node {
+        node.address = state.nodes.get(&node.id).and_then(|it| it.address);
+    }
+    Ok(repository)
 }
 
-pub(in crate::x) fn restic(context: &Context, access: &RepositoryAccess) -> Restic {
-    Restic::new(
+pub(in crate::x) fn restic(
+    context: &Context,
+    access: &RepositoryAccess,
+) -> Result<Restic, EngineError> {
+    let restic = Restic::new(
         access.clone(),
         Some(context.data_root.join(DIRECTORY).join("cache")),
-    )
+    );
+    let Some(node) = &access.node else {
+        return Ok(restic);
+    };
+    let problem = match context.state().nodes.get(&node.id) {
+        Some(known) if known.state() != NodeState::Ready => "is down",
+        None if node.address.is_none() => "has left the cluster",
+        Some(_) | None => {
+            return Ok(restic.through(gateway::open(context, node).map_err(internal)?));
+        }
+    };
+    let message = format!(
+        "the node of the backup repository {} {problem}",
+        access.public_location()
+    );
+    Err(refusal(
+        message,
+        "Bring it back, or run `wharfie repository set` again.",
+    ))
 }
 
 pub(in crate::x) fn refusal(message: String, hint: &str) -> EngineError {

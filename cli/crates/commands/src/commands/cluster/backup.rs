@@ -77,7 +77,10 @@ impl RestoreArgs {
             }
         };
         if self.verify {
-            let manifest = wharfie_backup::verify(input)?;
+            let (mut manifest, state) = wharfie_backup::format::read(input, |_, _| Ok(()))?;
+            if let Some(access) = &access {
+                manifest.volumes = self.repository.verify_volumes(access, &state).await?;
+            }
             output::line(format!(
                 "The backup is complete and intact. It was created at {}.",
                 manifest.created

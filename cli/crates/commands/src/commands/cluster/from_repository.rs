@@ -4,6 +4,7 @@ use std::io::{Cursor, Read};
 use std::time::Duration;
 
 use hyper::Method;
+use scheduler::state::State;
 use wharfie_api_types::x::cluster::Restored;
 use wharfie_api_types::x::node::{NodeRemoved, NodeView};
 use wharfie_api_types::x::snapshot::RestoreRequest;
@@ -46,6 +47,9 @@ impl Args {
             .repository
             .as_ref()
             .ok_or_else(|| CliError::new("specify a file or --repository"))?;
+        if location.starts_with("node:") {
+            return Err(CliError::new("a node serves its repository only to its own cluster").hint("Specify the directory `repository` in its data root, as a path or with `sftp:`."));
+        }
         self.credentials.access(location, &passphrase.read()?)
     }
 
@@ -71,6 +75,43 @@ impl Args {
         Ok(wharfie_backup::open(Cursor::new(file), move || {
             Ok(passphrase)
         })?)
+    }
+
+    /// Downloads and authenticates a snapshot of each volume that a restore would need. Returns their names.
+    pub(super) async fn verify_volumes(
+        &self,
+        access: &RepositoryAccess,
+        state: &State,
+    ) -> Result<Vec<String>, CliError> {
+        let (restic, at) = (
+            Restic::new(access.clone(), None),
+            self.at.as_deref().unwrap_or("latest"),
+        );
+        let (all, mut names) = (restic.snapshots().await?, Vec::new());
+        for volume in state
+            .volumes
+            .values()
+            .filter(|it| it.spec.backup.is_some() && it.node.is_some())
+        {
+            let (name, status) = (&volume.spec.name, volume.backup_status());
+            let is_own = |series: &_| *series == status.series || Some(*series) == status.inherited;
+            let own = Vec::from_iter(
+                all.iter()
+                    .filter(|it| it.contents.get(name).is_some_and(is_own))
+                    .cloned(),
+            );
+            let snapshot =
+                select(&own, name, Some(status.series), at, wall_time()).map_err(CliError::new)?;
+            let verified = restic.verify(&snapshot.id, name).await;
+            verified.map_err(|error| {
+                CliError::new(format!(
+                    "cannot read snapshot {} of volume {name}: {error}",
+                    snapshot.id
+                ))
+            })?;
+            names.push(name.clone());
+        }
+        Ok(names)
     }
 
     /// Restores the lost volumes, and removes from `restored` what needs no more attention.

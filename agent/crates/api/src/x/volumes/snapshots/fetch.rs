@@ -170,7 +170,7 @@ async fn fetch(
         } => {
             check_name(&name)?;
             let parent = context.volumes.stage().await?;
-            restic(context, &access)
+            restic(context, &access)?
                 .restore(&snapshot, &name, &parent.data())
                 .await?;
             // This fails for anything but a directory.

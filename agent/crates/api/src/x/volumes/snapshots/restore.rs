@@ -32,7 +32,7 @@ pub(in crate::x) async fn run(
     let sources = sources(&request)?;
     wait_for_restored_workers(context).await?;
     let repository = repository(&context.state())?;
-    let snapshots = restic(context, &repository.access).snapshots().await?;
+    let snapshots = restic(context, &repository.access)?.snapshots().await?;
     let (state, targets) = (context.state(), Vec::from_iter(sources.keys().cloned()));
     let (mut plan, mut downloads) = (Vec::new(), BTreeMap::<NodeId, Vec<_>>::new());
     for (volume, name) in sources {
@@ -51,7 +51,7 @@ pub(in crate::x) async fn run(
             left_out: others.cloned().collect(),
         });
         let source = Source::Repository {
-            access: repository.access.clone(),
+            access: Box::new(repository.access.clone()),
             snapshot: snapshot.id.clone(),
             name,
         };
@@ -183,7 +183,7 @@ fn place(
     if volume.is_some_and(|it| !it.spec.is_plain()) {
         return Err(refusal(
             format!(
-                "volume {name} has a `driver` or `driver_opts`, so its data cannot be replaced"
+                "volume {name} is a host directory, or has a `driver` or `driver_opts`, so its data cannot be replaced"
             ),
             "Restore it with `--into NAME`, and copy the files.",
         ));

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use scheduler::backups;
 use scheduler::state::State;
@@ -53,7 +54,11 @@ pub(in crate::x) async fn run(
         contents: backups::series(state, names),
         now: wall_time(),
         hooks: hooks.into_values().collect(),
-        max_pause: pauses.min().unwrap_or(BackupPolicy::default().max_pause),
+        max_pause: pauses.min().unwrap_or(match destination {
+            Destination::Repository { .. } => BackupPolicy::default().max_pause,
+            // `snapshot` has no such setting, and a limit could rule out every update.
+            Destination::Local { .. } => Duration::MAX,
+        }),
         destination,
     };
     match proxy::volume_target(context, state, node, first)? {

@@ -1,0 +1,117 @@
+//! Keeps a volume for each bind mount with `backup`, so that schedules, snapshots and warnings need no second
+//! kind of data. The volume follows the directory's node, and never decides where a container runs.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use wharfie_model::backup::BackupPolicy;
+use wharfie_model::data::Location;
+use wharfie_model::service::Service;
+use wharfie_model::sha256::Sha256;
+use wharfie_model::task::Task;
+use wharfie_model::volume::{Volume, VolumeSpec};
+
+use super::host_paths;
+use crate::assignment::spec_of;
+use crate::state::{Change, Draft, State};
+
+pub(crate) fn pass(draft: &mut Draft<'_>) {
+    let state = draft.state();
+    if state.repository.is_none() {
+        return;
+    }
+    let (mut wanted, mut changed) = (wanted(draft), Vec::new());
+    for known in state.volumes.values() {
+        match wanted.remove(&known.spec.name) {
+            _ if !known.spec.is_for_bind || known.removing => {}
+            Some(it) if it.node == known.node && it.spec == known.spec => {}
+            Some(it) if it.node == known.node => changed.push(Volume {
+                spec: it.spec,
+                ..Volume::clone(known)
+            }),
+            // The directory and the snapshots are kept.
+            Some(_) | None => changed.push(Volume {
+                removing: true,
+                ..Volume::clone(known)
+            }),
+        }
+    }
+    for volume in changed.into_iter().chain(wanted.into_values()) {
+        draft.push(Change::SetVolume(Arc::new(volume)));
+    }
+}
+
+fn wanted(draft: &Draft<'_>) -> BTreeMap<String, Volume> {
+    let (state, mut volumes) = (draft.state(), BTreeMap::new());
+    for service in state
+        .services
+        .values()
+        .filter(|it| it.removal.is_none() && !it.is_standalone())
+    {
+        for (path, policy) in &service.spec.policy.bind_backups {
+            if let Some(stack) = &service.stack
+                && let Some(Location::Node(node)) = host_paths::location(state, stack, path)
+            {
+                let mut volume =
+                    Volume::new(spec(stack, path, *policy), Some(stack.clone()), draft.now);
+                volume.set_node(node);
+                volumes.insert(volume.spec.name.clone(), volume);
+            }
+        }
+    }
+    volumes
+}
+
+fn spec(stack: &str, path: &str, policy: BackupPolicy) -> VolumeSpec {
+    let options = [("type", "none"), ("o", "bind"), ("device", path)];
+    VolumeSpec {
+        name: name(stack, path),
+        driver: "local".into(),
+        driver_opts: options
+            .map(|(key, value)| (key.into(), value.into()))
+            .into(),
+        backup: Some(Box::new(policy)),
+        is_for_bind: true,
+        ..VolumeSpec::default()
+    }
+}
+
+/// Returns a name such as `shop_uploads-3f9a01c2` for `/srv/uploads`.
+fn name(stack: &str, path: &str) -> String {
+    let last = path
+        .rsplit('/')
+        .find(|it| !it.is_empty())
+        .unwrap_or_default();
+    let last = last.replace(|it: char| !it.is_ascii_alphanumeric(), "-");
+    let [a, b, c, d, ..] = Sha256::digest(path);
+    format!(
+        "{stack}_{last:.32}-{:08x}",
+        u32::from_be_bytes([a, b, c, d])
+    )
+}
+
+/// Returns whether the volume stands for one of the service's bind mounts.
+pub(crate) fn is_of(service: &Service, volume: &str) -> bool {
+    let mut paths = service.spec.policy.bind_backups.keys();
+    (service.stack.as_ref()).is_some_and(|stack| paths.any(|path| name(stack, path) == volume))
+}
+
+/// Returns whether a container of the same stack can write to the directory that a volume stands for.
+pub(crate) fn writes(state: &State, task: &Task, volume: &str) -> bool {
+    let Some((volume, source)) = state
+        .volumes
+        .get(volume)
+        .and_then(|it| Some((it, it.spec.bind_source()?)))
+    else {
+        return false;
+    };
+    let mut mounts = spec_of(state, task)
+        .into_iter()
+        .flat_map(|it| host_paths::bind_mounts(&it.container));
+    !volume.removing
+        && (task.node.is_none() || task.node == volume.node)
+        && state
+            .service_of(task)
+            .is_some_and(|it| it.stack == volume.stack)
+        && mounts.any(|it| it.is_writable && host_paths::overlaps(&it.path, source))
+}
