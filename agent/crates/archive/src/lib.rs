@@ -46,6 +46,7 @@ pub mod create;
 pub mod decompress;
 pub mod mirror;
 pub mod pack;
+mod parallel;
 pub mod path;
 pub mod precopy;
 pub mod root_dir;

@@ -167,9 +167,6 @@ impl PeerImages {
         if caller.role == CallerRole::Manager {
             return true;
         }
-        if let Some(states) = self.states.get() {
-            return may_pull_soon(states.clone(), &caller.node, image).await;
-        }
         let grant = PullGrant {
             node: caller.node.clone(),
             image: image.to_owned(),
@@ -177,12 +174,21 @@ impl PeerImages {
         if self.has_grant(&grant) {
             return true;
         }
+        if let Some(states) = self.states.get() {
+            return may_pull_soon(states.clone(), &caller.node, image).await;
+        }
         let response = self.ask_managers(ACCESS_PATH, &grant).await;
         let is_allowed = response.unwrap_or(false);
         if is_allowed {
             self.grants().insert(grant, Instant::now());
         }
         is_allowed
+    }
+
+    /// Lets a node pull an image from this one for a minute, on a manager's word that it is about to need it.
+    pub fn grant(&self, node: NodeId, image: String) {
+        self.grants()
+            .insert(PullGrant { node, image }, Instant::now());
     }
 
     fn has_grant(&self, grant: &PullGrant) -> bool {

@@ -2,7 +2,8 @@
 
 use scheduler::status::PullStatus;
 use serde::{Deserialize, Serialize};
-use wharfie_model::id::ContainerId;
+use wharfie_model::id::{ContainerId, NodeId};
+use wharfie_model::image::ImagePin;
 use wharfie_model::service::BackupHooks;
 
 /// The fields are the same as in [`StackStatus`](scheduler::status::StackStatus).
@@ -55,4 +56,14 @@ pub struct ContainerHooks {
     pub service: String,
     pub container: ContainerId,
     pub hooks: BackupHooks,
+}
+
+/// `POST /x/host/images/grant` and `POST /x/host/images/prefetch`
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ImagePrefetch {
+    /// The node that is about to need the image.
+    pub node: NodeId,
+    pub image: String,
+    pub pin: ImagePin,
 }

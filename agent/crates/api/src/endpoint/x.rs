@@ -16,7 +16,7 @@ use wharfie_api_types::x::cluster::{
 use wharfie_api_types::x::container::ContainerDetails;
 use wharfie_api_types::x::event::HostEventLine;
 use wharfie_api_types::x::history::{HistoryAnswer, NodeSeries};
-use wharfie_api_types::x::host::{CopyPass, CopyReceipt, NodeActivity, ReadRequest};
+use wharfie_api_types::x::host::{CopyPass, CopyReceipt, ImagePrefetch, NodeActivity, ReadRequest};
 use wharfie_api_types::x::ingress::IngressStatus;
 use wharfie_api_types::x::job::{JobRequested, JobSummary};
 use wharfie_api_types::x::node::{NodeRemoved, NodeView, TaskView};
@@ -457,6 +457,14 @@ described_endpoints! {
         ReceiveVolume { name } = POST "/x/host/volumes/{name}/receive",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,
             request: Archive, response: Lines<CopyReceipt>;
+        /// Lets another node pull an image from this host for a minute.
+        GrantImage = POST "/x/host/images/grant",
+            state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,
+            request: Json<ImagePrefetch>, response: Json<()>;
+        /// Pulls an image from the other nodes.
+        PrefetchImage = POST "/x/host/images/prefetch",
+            state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,
+            request: Json<ImagePrefetch>, response: Json<()>;
         /// Returns the status of each managed plugin on this host, by its ID.
         PluginStatuses = GET "/x/host/plugins",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,

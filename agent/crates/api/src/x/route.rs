@@ -129,6 +129,8 @@ pub(crate) async fn host(
         E::SendVolume { name } => volumes::host_send(&context, request, name).await,
         E::ReceiveVolume { name } => volumes::passes::receive(&context, name, request.take_body()).await,
         E::WriteVolume { name } => volumes::host_write(&context, request, name).await,
+        E::GrantImage => Ok(volumes::prefetch::grant(&context, &request.json().await?)),
+        E::PrefetchImage => volumes::prefetch::pull(&context, &request.json().await?).await,
         E::PluginStatuses => Ok(Json(context.plugins.statuses())),
         E::RepositoryToken => node_repository::token(&context.data_root).map(Json),
         E::OpenRepository => Ok(Json(snapshots::restic(&context, &request.json().await?)?.id().await?)),

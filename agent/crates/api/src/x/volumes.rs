@@ -13,6 +13,7 @@ mod hooks;
 mod host;
 mod lease;
 pub(super) mod passes;
+pub(super) mod prefetch;
 mod quiet;
 pub(super) mod relocate;
 pub(crate) mod snapshots;

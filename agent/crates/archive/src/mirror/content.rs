@@ -3,19 +3,16 @@
 
 use std::fs::File;
 use std::io;
-use std::num::NonZero;
 use std::os::unix::fs::FileExt as _;
-use std::thread;
 use std::time::Instant;
 
-use crate::sparse;
+use crate::{parallel, sparse};
 
 /// The unit of reading. Two of them fit in a CPU's cache.
 const CHUNK_BYTES: usize = 128 << 10;
 /// The unit of writing: the page size of PostgreSQL.
 const BLOCK_BYTES: usize = 8 << 10;
 const MIN_CHUNKS_PER_THREAD: usize = 32;
-const MAX_THREADS: usize = 8;
 /// The copy leaves a tenth of the disk to the volumes, up to this size.
 const MAX_RESERVED_BYTES: u64 = 2 << 30;
 
@@ -35,23 +32,10 @@ pub(super) fn copy(source: &File, copy: &File, deadline: Option<Instant>) -> io:
     let mut offsets = Vec::from_iter(parts.into_iter().flat_map(chunks));
     offsets.sort();
     offsets.dedup();
-    let work = |offsets| copy_chunks(source, copy, size, offsets, deadline);
-    if offsets.len() <= MIN_CHUNKS_PER_THREAD {
-        return work(&offsets);
-    }
-    let threads = thread::available_parallelism()
-        .map_or(1, NonZero::get)
-        .min(MAX_THREADS);
-    let shares = offsets.chunks(offsets.len().div_ceil(threads).max(MIN_CHUNKS_PER_THREAD));
-    thread::scope(|scope| {
-        let workers = Vec::from_iter(
-            shares.map(|share| thread::Builder::new().spawn_scoped(scope, move || work(share))),
-        );
-        workers.into_iter().try_for_each(|it| {
-            it?.join()
-                .map_err(|_| io::Error::other("a thread has panicked"))?
-        })
+    parallel::in_shares(&offsets, MIN_CHUNKS_PER_THREAD, |share| {
+        copy_chunks(source, copy, size, share, deadline)
     })
+    .map(drop)
 }
 
 fn copy_chunks(

@@ -8,7 +8,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::FileExt as _;
 
 use super::instruction::Instruction;
-use crate::sparse;
+use crate::{parallel, sparse};
 
 /// The page size of PostgreSQL. Databases change scattered pages, so larger blocks would resend much more.
 const MIN_BLOCK_BYTES: u64 = 8 << 10;
@@ -20,17 +20,19 @@ const BATCH_BYTES: usize = 256 << 10;
 /// After this many bytes, something is sent even if nothing has changed, so that the transfer does
 /// not seem to have stalled.
 const HEARTBEAT_BYTES: usize = 64 << 20;
+const MIN_BYTES_PER_THREAD: usize = 4 << 20;
 
 /// The first half of a BLAKE3 hash.
 type Digest = [u8; 16];
+/// An offset, and the digest of the bytes there.
+type Block = (u64, Digest);
 
 /// The blocks of the receiver's copy, ordered by their offsets. The rest of the copy is a hole.
 #[derive(Default)]
-pub(super) struct Blocks(Box<[(u64, Digest)]>);
+pub(super) struct Blocks(Box<[Block]>);
 
 pub(super) struct Scanner {
     block_bytes: usize,
-    buffer: Vec<u8>,
     since_heartbeat: usize,
 }
 
@@ -40,7 +42,6 @@ impl Scanner {
         let block_bytes = fitting.clamp(MIN_BLOCK_BYTES, MAX_BLOCK_BYTES) as usize;
         Self {
             block_bytes,
-            buffer: vec![0; block_bytes.max(BATCH_BYTES)],
             since_heartbeat: 0,
         }
     }
@@ -53,30 +54,62 @@ impl Scanner {
         known: &Blocks,
         output: &mut dyn Write,
     ) -> io::Result<Blocks> {
-        let offsets = self.offsets(file, size, known)?;
-        let (step, batch_len) = (self.block_bytes, self.buffer.len() / self.block_bytes);
-        let runs = offsets.chunk_by(|one, next| one + step as u64 == *next);
+        let (offsets, step) = (self.offsets(file, size, known)?, self.block_bytes);
         let mut blocks = Vec::with_capacity(offsets.len());
-        for batch in runs.flat_map(|run| run.chunks(batch_len)) {
-            let start = batch[0];
-            let length = (size - start).min((batch.len() * step) as u64) as usize;
-            let bytes = &mut self.buffer[..length];
-            read_or_zero(file, bytes, start)?;
-            let first = blocks.len();
-            blocks.extend(batch.iter().copied().zip(bytes.chunks(step).map(digest)));
-            let changed: Vec<usize> = (0..batch.len())
-                .filter(|index| known.0.binary_search(&blocks[first + index]).is_err())
-                .collect();
-            for run in changed.chunk_by(|one, next| one + 1 == *next) {
-                let range = run[0] * step..length.min((run[0] + run.len()) * step);
-                Instruction::Data {
-                    offset: batch[run[0]],
-                }
-                .write(&bytes[range], output)?;
-            }
-            self.heartbeat(length, output)?;
+        for window in offsets.chunks(HEARTBEAT_BYTES / step) {
+            let mut current = self.unchanged(file, size, window, known)?;
+            let mut changed = window.to_vec();
+            changed.retain(|offset| current.binary_search_by_key(offset, |it| it.0).is_err());
+            current.extend(self.read(file, size, &changed, |offset, bytes| {
+                Instruction::Data { offset }.write(bytes, output)
+            })?);
+            current.sort_by_key(|it| it.0);
+            blocks.extend(current);
+            self.heartbeat(window.len() * step, output)?;
         }
         Ok(Blocks(blocks.into()))
+    }
+
+    /// Returns the blocks at these offsets that the copy already has.
+    fn unchanged(
+        &self,
+        file: &File,
+        size: u64,
+        offsets: &[u64],
+        known: &Blocks,
+    ) -> io::Result<Vec<Block>> {
+        let copied =
+            offsets.partition_point(|offset| known.0.last().is_some_and(|last| *offset <= last.0));
+        let shares = parallel::in_shares(
+            &offsets[..copied],
+            MIN_BYTES_PER_THREAD.div_ceil(self.block_bytes),
+            |share| {
+                let mut blocks = self.read(file, size, share, |_, _| Ok(()))?;
+                blocks.retain(|it| known.0.binary_search(it).is_ok());
+                Ok(blocks)
+            },
+        );
+        Ok(shares?.concat())
+    }
+
+    /// Reads and digests the blocks at these offsets. `on_batch` gets adjacent ones together.
+    fn read(
+        &self,
+        file: &File,
+        size: u64,
+        offsets: &[u64],
+        mut on_batch: impl FnMut(u64, &[u8]) -> io::Result<()>,
+    ) -> io::Result<Vec<Block>> {
+        let (step, batch_len) = (self.block_bytes, BATCH_BYTES.div_ceil(self.block_bytes));
+        let (mut buffer, mut blocks) = (vec![0; batch_len.min(offsets.len()) * step], Vec::new());
+        let runs = offsets.chunk_by(|one, next| one + step as u64 == *next);
+        for batch in runs.flat_map(|run| run.chunks(batch_len)) {
+            let bytes = &mut buffer[..(size - batch[0]).min((batch.len() * step) as u64) as usize];
+            read_or_zero(file, bytes, batch[0])?;
+            blocks.extend(batch.iter().copied().zip(bytes.chunks(step).map(digest)));
+            on_batch(batch[0], bytes)?;
+        }
+        Ok(blocks)
     }
 
     /// Returns the blocks that have data in the file or in its copy: data can become a hole.

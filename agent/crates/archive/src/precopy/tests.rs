@@ -113,6 +113,20 @@ fn the_last_pass_has_only_the_changed_blocks() {
     assert!(bytes < 20 << 10, "{bytes}");
 }
 
+#[test]
+fn a_file_that_several_threads_compare_is_copied_exactly() {
+    let mut copy = Copy::new();
+    let mut file = File::create(copy.source.path().join("large")).unwrap();
+    file.write_all(&vec![1; 66 << 20]).unwrap();
+    copy.pass();
+    // These straddle the limits of a share, a window, and the former end.
+    for mebibytes in [8, 32, 64, 66] {
+        file.write_all_at(b"new", (mebibytes << 20) - 1).unwrap();
+    }
+    let bytes = copy.finish();
+    assert!(bytes < 80 << 10, "{bytes}");
+}
+
 /// A write to a page that is already dirty changes no time, and on tmpfs a page never becomes clean.
 #[test]
 #[allow(unsafe_code)]
