@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use wharfie_model::backup::{BackupPolicy, BackupStatus, BackupStep, CLUSTER_STATE};
 use wharfie_model::id::NodeId;
+use wharfie_model::node::NodeState;
 use wharfie_model::task::{DesiredState, Task};
 use wharfie_model::time::Timestamp;
 use wharfie_model::volume::Volume;
@@ -178,13 +179,25 @@ pub fn repository_node(state: &State) -> Option<&NodeId> {
     Some(&state.repository.as_ref()?.access.node.as_ref()?.id)
 }
 
+/// Returns a warning if the repository is on a node that does not respond.
+fn missing_repository(state: &State) -> Option<String> {
+    let problem = match state.nodes.get(repository_node(state)?) {
+        Some(node) if node.state() == NodeState::Ready => return None,
+        Some(node) => format!("node {}, which is down", node.name()),
+        None => "a node that was removed".to_owned(),
+    };
+    Some(format!(
+        "nothing can be backed up or restored: the repository is on {problem}"
+    ))
+}
+
 fn is_with_repository(state: &State, volume: &Volume) -> bool {
     volume.node.is_some() && volume.node.as_ref() == repository_node(state)
 }
 
 /// Returns one sentence for each backup that is late or has failed.
 pub fn warnings(state: &State, now: Timestamp) -> Vec<String> {
-    let mut warnings = Vec::new();
+    let mut warnings = Vec::from_iter(missing_repository(state));
     for (name, (_, status)) in scheduled(state) {
         let volume = state.volumes.get(name);
         let subject = volume.map_or_else(

@@ -268,6 +268,9 @@ fn a_snapshot_of_a_host_directory_has_the_files_that_its_container_sees() {
 fn a_bind_mount_is_backed_up_where_it_is() {
     let (storage, cluster) = (Storage::new(), Cluster::of(1, 1));
     let (host, files) = (cluster.host(0), storage.path("files"));
+    // A worker knows only its own part of the state.
+    host.wharfie("node update --availability drain node0")
+        .succeeds();
     let plain = FILE.replace(
         "'data:/data'",
         &format!("{{type: bind, source: {files}, target: /data}}"),
@@ -296,6 +299,18 @@ fn a_bind_mount_is_backed_up_where_it_is() {
             .len()
     };
     assert!(dump("app_log") - dump(name.trim()) <= 1);
+    let broken = file
+        .replace(&files, &storage.path("other"))
+        .replace("busybox:1.35", "nowhere.invalid/box:1");
+    host.compose("app", &broken, "up -d").fails_with(1);
+    host.wharfie(&format!("volume snapshot {name}")).succeeds();
+    host.compose("app", &file, "up -d").succeeds();
+    fs::rename(&files, storage.path("away")).unwrap();
+    fs::create_dir(&files).unwrap();
+    host.wharfie(&format!("volume snapshot {name}"))
+        .fails_with(1)
+        .says("was replaced");
+    fs::rename(storage.path("away"), &files).unwrap();
     host.wharfie(&format!("volume rm {name}")).fails_with(1);
     host.wharfie("-p app down -v").succeeds();
     assert_eq!(
@@ -303,6 +318,11 @@ fn a_bind_mount_is_backed_up_where_it_is() {
         "newer\n"
     );
     assert_eq!(host.wharfie("volume ls -q").stdout, "");
+    host.wharfie("node update --availability active node0")
+        .succeeds();
+    host.wharfie(&format!("volume restore --at {id} {name}"))
+        .fails_with(1)
+        .says("--into");
     host.wharfie(&format!("volume restore --at {id} --into copy {name}"))
         .succeeds();
     assert_eq!(
@@ -338,6 +358,10 @@ fn a_node_keeps_the_repository_for_the_others() {
     cluster.kill(2);
     let (host, directory) = (cluster.host(0), cluster.host(2).path("data/repository"));
     wait_for(host, "node ls -f name=node2", "Down");
+    host.wharfie("node rm node2")
+        .fails_with(1)
+        .says("has the backup repository");
+    host.wharfie("volume ls").says("nothing can be backed up");
     host.wharfie("volume snapshot")
         .fails_with(1)
         .says("node:node2 is down");

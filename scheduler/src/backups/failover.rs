@@ -288,7 +288,13 @@ pub(crate) fn awaited(state: &State, task: &Task) -> Option<String> {
 
 /// Carries out the due restores in a plan. Returns a warning for each of the stack's volumes.
 pub(crate) fn preview(draft: &mut Draft<'_>, stack: &str) -> Vec<String> {
-    let mut warnings = Vec::new();
+    let has_backups = draft
+        .state()
+        .volumes
+        .values()
+        .any(|it| it.spec.backup.is_some() && it.stack.as_deref() == Some(stack));
+    let mut warnings =
+        Vec::from_iter(super::missing_repository(draft.state()).filter(|_| has_backups));
     for names in due(draft.state()) {
         let volumes = Vec::from_iter(
             names

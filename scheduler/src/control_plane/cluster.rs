@@ -554,6 +554,12 @@ fn needs_force(state: &State, node: &Node, reason: NodeBusyReason) -> CommandErr
 /// Refuses to lose a node's data without `--force`.
 fn check_data(state: &State, node: &Node, force: Force) -> Result<(), CommandError> {
     fencing::check_removal(state, node)?;
+    if force != Force::Yes && crate::backups::repository_node(state) == Some(&node.id) {
+        return Err(CommandError::DataProtection {
+            problem: format!("node {} has the backup repository", node.name()),
+            remedy: "Set another one with `wharfie repository set`, or add `--force`.".into(),
+        });
+    }
     let data = loss::on_node(state, &node.id);
     if force == Force::Yes || data.is_empty() {
         return Ok(());

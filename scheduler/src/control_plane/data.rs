@@ -87,6 +87,16 @@ pub(super) fn adopt(
     } else if !draft.state().volumes.contains_key(name) && is_lost(draft.state(), name) {
         let reason = "only the containers of `wharfie up` can adopt anonymous volumes; copy the files from the `volumes` directory in that host's data root";
         return Err(not_adopted(name, reason));
+    } else if draft
+        .state()
+        .volumes
+        .get(name)
+        .is_some_and(|it| it.spec.is_for_bind)
+    {
+        return Err(not_adopted(
+            name,
+            "it stands for a bind mount; adopt the path instead",
+        ));
     } else {
         adopt_volume(draft, name, node)?;
     }

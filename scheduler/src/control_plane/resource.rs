@@ -407,6 +407,7 @@ pub(super) fn remove_volume(draft: &mut Draft<'_>, name: &str) -> Result<Reply, 
     if !users.is_empty() {
         return Err(CommandError::VolumeInUse { volume, users });
     }
+    super::plugins::check_removable(draft.state(), &known.spec)?;
     if known.spec.set_aside_from.is_some() {
         return Err(CommandError::DataProtection {
             problem: format!("volume {name} is on a node that has not returned"),

@@ -35,6 +35,14 @@ pub(super) fn remove_stack(
     volumes: Volumes,
     grace_seconds: Option<i64>,
 ) -> Result<Reply, CommandError> {
+    if volumes == Volumes::Delete && names.is_empty() {
+        let mut own = draft
+            .state()
+            .volumes
+            .values()
+            .filter(|it| it.stack.as_deref() == Some(stack));
+        own.try_for_each(|it| super::plugins::check_removable(draft.state(), &it.spec))?;
+    }
     let request = StopRequest {
         grace_seconds,
         remove_volumes: volumes != Volumes::Keep,

@@ -178,7 +178,7 @@ fn companions(state: &State, name: &str) -> Vec<String> {
 
 /// Counts what a node has: replicas of the services that would move, volumes of the same stack, and
 /// containers. The volumes stand in for replicas that have been removed, and may return.
-fn load(state: &State, volumes: &[String], node: &Node) -> [usize; 3] {
+fn load(state: &State, volumes: &[String], node: &Node) -> [usize; 4] {
     let moving = volume_copies::moving_replicas(state, volumes, &node.id);
     let present = || {
         state
@@ -190,5 +190,15 @@ fn load(state: &State, volumes: &[String], node: &Node) -> [usize; 3] {
     let of_stack = (state.volumes.values()).filter(|it| {
         own.is_some_and(|own| own.stack == it.stack) && it.node.as_ref() == Some(&node.id)
     });
-    [replicas.count(), of_stack.count(), present().count()]
+    let joins_its_backups = crate::backups::repository_node(state) == Some(&node.id)
+        && volumes
+            .iter()
+            .filter_map(|name| state.volumes.get(name))
+            .any(|it| it.spec.backup.is_some());
+    [
+        replicas.count(),
+        joins_its_backups.into(),
+        of_stack.count(),
+        present().count(),
+    ]
 }

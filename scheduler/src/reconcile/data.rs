@@ -16,7 +16,7 @@
 pub(crate) mod abandoned;
 pub(crate) mod anonymous;
 pub mod awaited;
-pub(crate) mod bind_backups;
+pub mod bind_backups;
 pub mod devices;
 pub mod host_paths;
 pub(crate) mod inventory;

@@ -42,7 +42,7 @@ pub(crate) fn is_used_by(state: &State, service: &Service, name: &str) -> bool {
     };
     let has_own = !service.spec.volume_templates.is_empty();
     mounts(&service.spec)
-        || super::data::bind_backups::is_of(service, name)
+        || super::data::bind_backups::is_of(state, service, name)
         || has_own && state.service_tasks(&service.id).any(is_own)
 }
 

@@ -114,7 +114,8 @@ fn a_plugin_runs_on_all_nodes_or_on_none_and_survives_their_crashes() {
     host.wharfie("plugin set rclone FIXED=2")
         .fails_with(1)
         .says("not settable");
-    host.wharfie("plugin set rclone args=").succeeds();
+    host.wharfie("plugin set rclone args=--forget-state")
+        .succeeds();
     host.wharfie("plugin upgrade --grant-all-permissions rclone")
         .succeeds();
     host.wharfie("plugin enable rclone").succeeds();
@@ -139,8 +140,11 @@ fn a_plugin_runs_on_all_nodes_or_on_none_and_survives_their_crashes() {
     let host = cluster.host(0);
     wait_for_data(host);
 
+    host.wharfie("plugin disable -f rclone").succeeds();
+    host.wharfie("-p app down -v")
+        .fails_with(1)
+        .says("is disabled");
+    host.wharfie("plugin rm -f rclone").succeeds();
     host.wharfie("-p app down -v").succeeds();
-    host.wharfie("plugin disable rclone").succeeds();
-    host.wharfie("plugin rm rclone").succeeds();
     assert!(fs::exists(storage.path("files/word")).unwrap());
 }

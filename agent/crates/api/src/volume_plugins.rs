@@ -1,5 +1,6 @@
 //! Asks a volume plugin for its scope, which decides whether its volumes are shared.
 
+use wharfie_model::plugin::full_name;
 use wharfie_model::stack::Stack;
 use wharfie_model::volume::VolumeSpec;
 use wharfie_volume::plugin::PluginError;
@@ -26,6 +27,12 @@ pub(crate) async fn resolve_scope(
     context: &Context,
     spec: &mut VolumeSpec,
 ) -> Result<(), EngineError> {
+    // `rclone` and `rclone:latest` are the same plugin.
+    if let Some(known) = context.state().volumes.get(&spec.name)
+        && full_name(&known.spec.driver) == full_name(&spec.driver)
+    {
+        spec.driver.clone_from(&known.spec.driver);
+    }
     let (Some(driver), name) = (spec.plugin().filter(|_| !spec.external), &spec.name) else {
         return Ok(());
     };

@@ -28,6 +28,8 @@ pub enum ClusterError {
         stacks: Vec<String>,
         containers: usize,
     },
+    #[error("this host still has plugin {name}")]
+    HasPlugin { name: String },
     #[error("this host is not empty: it has {found}")]
     NotEmpty { found: String },
     #[error("cannot use the state of the backup")]
@@ -92,6 +94,9 @@ impl ClusterError {
             ),
             Self::HasWorkloads { .. } => Some(
                 "Remove them first (`wharfie down`, `docker rm -f`) and start them again in the cluster: a node that joins runs only what the cluster assigns to it.".into(),
+            ),
+            Self::HasPlugin { .. } => Some(
+                "Remove it with `wharfie plugin rm --force`, which keeps the data in its storage. Then install it in the cluster, and create its volumes again.".into(),
             ),
             Self::NotEmpty { .. } => Some(
                 "A backup replaces everything: restore it on a new host, or start a node with another `--data-root`.".into(),

@@ -176,7 +176,10 @@ pub fn warning(state: &State, raft_status: &RaftStatus) -> Option<String> {
         );
     }
     if !scheduler::backups::warnings(state, wharfie_sys::clock::wall_time()).is_empty() {
-        return Some("A backup is late or has failed. `wharfie volume ls` has the details.".into());
+        return Some(
+            "A backup is late, has failed, or is at risk. `wharfie volume ls` has the details."
+                .into(),
+        );
     }
     let managers = state.nodes.values().filter(|row| row.role == Role::Manager);
     let count = managers.count();

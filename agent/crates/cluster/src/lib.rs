@@ -470,7 +470,7 @@ pub fn tokens(cluster: &Cluster, addresses: Vec<SocketAddr>) -> Result<Tokens, C
     })
 }
 
-/// Checks that the state has no stacks or containers, because a joining node loses its own state.
+/// Checks that the state has no stacks, containers or plugins, because a joining node loses its own state.
 fn ensure_no_workloads(state: &State) -> Result<(), ClusterError> {
     let stacks: Vec<String> = state.stacks.keys().cloned().collect();
     let containers = state
@@ -479,7 +479,8 @@ fn ensure_no_workloads(state: &State) -> Result<(), ClusterError> {
         .filter(|service| service.is_standalone())
         .count();
     if stacks.is_empty() && containers == 0 {
-        return Ok(());
+        let plugin = state.plugins.keys().next().cloned();
+        return plugin.map_or(Ok(()), |name| Err(ClusterError::HasPlugin { name }));
     }
     Err(ClusterError::HasWorkloads { stacks, containers })
 }

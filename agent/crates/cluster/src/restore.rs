@@ -51,6 +51,7 @@ impl Membership {
             ("stack", state.stacks.len()),
             ("container", containers),
             ("volume", state.volumes.len()),
+            ("plugin", state.plugins.len()),
             ("secret", state.secrets.len()),
             ("config", state.configs.len()),
         ];

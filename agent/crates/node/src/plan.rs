@@ -306,6 +306,12 @@ impl Planner<'_> {
                 (false, None) if volume.must_exist => continue,
                 (false, None) => "it is assigned, but missing",
                 (false, Some(None)) => "its description on disk is damaged",
+                // Its removal would otherwise delete the plugin's volume.
+                (false, Some(Some(known)))
+                    if known.plugin().is_some() && known.plugin() != volume.spec.plugin() =>
+                {
+                    "its name was left by a plugin's volume"
+                }
                 (true, None) | (false, Some(Some(_))) => continue,
             };
             if !volume.spec.external {

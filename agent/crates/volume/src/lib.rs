@@ -191,7 +191,7 @@ impl Volumes {
                     // The next start, or another removal by the user, retries.
                     tracing::warn!(%error, "cannot delete the remaining files of a removed volume, retrying at the next start");
                 }
-            } else {
+            } else if !name.starts_with('.') {
                 durable::restore::<StoredVolume>(&entry.path().join(RECORD));
             }
         }
@@ -483,9 +483,11 @@ impl Volumes {
             self.rename(&former, &name)?;
         }
         match self.read_or_restore(&name) {
-            // This node was down when an earlier volume with the name was removed. It has none of its data.
+            // The cluster has forgotten an earlier volume with the name. None of its data is in this directory.
             Ok(existing)
-                if existing.spec.is_shared()
+                if (existing.spec.is_shared()
+                    || existing.spec.plugin().is_some()
+                        && existing.spec.plugin() != stored.spec.plugin())
                     && !existing.spec.has_same_storage(&stored.spec)
                     && self.is_detached(&name)? =>
             {

@@ -85,6 +85,14 @@ impl Plugin {
             .socket
             .as_ref()
             .ok_or_else(|| PluginError::Disabled(name.to_owned()))?;
+        if !socket.exists() {
+            return Err(unreachable(
+                name,
+                &io::Error::other(
+                    "it has not opened its socket; its log is below `plugins` in the node's data root",
+                ),
+            ));
+        }
         let plugin = Self::activate(name, &format!("unix://{}", socket.display())).await?;
         Ok(Self {
             managed: Some(managed),

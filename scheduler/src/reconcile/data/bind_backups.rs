@@ -6,14 +6,17 @@ use std::sync::Arc;
 
 use wharfie_model::backup::BackupPolicy;
 use wharfie_model::data::Location;
+use wharfie_model::id::NodeId;
 use wharfie_model::service::Service;
 use wharfie_model::sha256::Sha256;
-use wharfie_model::task::Task;
+use wharfie_model::task::{DesiredState, Task};
 use wharfie_model::volume::{Volume, VolumeSpec};
 
 use super::host_paths;
 use crate::assignment::spec_of;
 use crate::state::{Change, Draft, State};
+
+const INFIX: &str = ".bind-";
 
 pub(crate) fn pass(draft: &mut Draft<'_>) {
     let state = draft.state();
@@ -48,18 +51,61 @@ fn wanted(draft: &Draft<'_>) -> BTreeMap<String, Volume> {
         .values()
         .filter(|it| it.removal.is_none() && !it.is_standalone())
     {
-        for (path, policy) in &service.spec.policy.bind_backups {
-            if let Some(stack) = &service.stack
-                && let Some(Location::Node(node)) = host_paths::location(state, stack, path)
+        let Some(stack) = &service.stack else {
+            continue;
+        };
+        for (path, policy, node) in directories(state, service, stack) {
+            let mut spec = spec(stack, path, *policy);
+            while state
+                .volumes
+                .get(&spec.name)
+                .is_some_and(|it| !it.spec.is_for_bind)
             {
-                let mut volume =
-                    Volume::new(spec(stack, path, *policy), Some(stack.clone()), draft.now);
-                volume.set_node(node);
-                volumes.insert(volume.spec.name.clone(), volume);
+                spec.name.push('_');
             }
+            let mut volume = Volume::new(spec, Some(stack.clone()), draft.now);
+            volume.set_node(node);
+            volumes.insert(volume.spec.name.clone(), volume);
         }
     }
     volumes
+}
+
+/// Returns the directories of the containers that an update has not replaced, and then the current ones.
+fn directories<'a>(
+    state: &'a State,
+    service: &'a Service,
+    stack: &str,
+) -> Vec<(&'a String, &'a BackupPolicy, &'a NodeId)> {
+    let mut found = Vec::new();
+    for (version, spec) in service
+        .versions
+        .iter()
+        .filter(|(version, _)| **version != service.version)
+    {
+        for (path, policy) in &spec.policy.bind_backups {
+            let kept = state
+                .service_tasks(&service.id)
+                .filter(|it| it.version == *version && it.desired != DesiredState::Remove);
+            found.extend(
+                kept.filter_map(|it| Some((path, policy, &state.nodes.get(it.node.as_ref()?)?.id))),
+            );
+        }
+    }
+    for (path, policy) in &service.spec.policy.bind_backups {
+        // The directory may be missing until a container has started, which would fail the snapshots of its other volumes too.
+        let has_started = || {
+            state
+                .service_tasks(&service.id)
+                .any(|it| it.version == service.version && it.status.started_at.is_some())
+        };
+        if let Some(Location::Node(node)) = host_paths::location(state, stack, path)
+            && (state.volumes.contains_key(&name(stack, path)) || has_started())
+        {
+            found.push((path, policy, node));
+        }
+    }
+    found
 }
 
 fn spec(stack: &str, path: &str, policy: BackupPolicy) -> VolumeSpec {
@@ -76,7 +122,7 @@ fn spec(stack: &str, path: &str, policy: BackupPolicy) -> VolumeSpec {
     }
 }
 
-/// Returns a name such as `shop_uploads-3f9a01c2` for `/srv/uploads`.
+/// Returns a name such as `shop_uploads.bind-3f9a01c2` for `/srv/uploads`.
 fn name(stack: &str, path: &str) -> String {
     let last = path
         .rsplit('/')
@@ -85,15 +131,28 @@ fn name(stack: &str, path: &str) -> String {
     let last = last.replace(|it: char| !it.is_ascii_alphanumeric(), "-");
     let [a, b, c, d, ..] = Sha256::digest(path);
     format!(
-        "{stack}_{last:.32}-{:08x}",
+        "{stack}_{last:.32}{INFIX}{:08x}",
         u32::from_be_bytes([a, b, c, d])
     )
 }
 
+/// Returns whether this has the form of such a volume's name. Its snapshots outlive the volume.
+pub fn is_name(volume: &str) -> bool {
+    let digest = volume
+        .rsplit_once(INFIX)
+        .map(|(_, digest)| digest.trim_end_matches('_'));
+    digest.is_some_and(|it| it.len() == 8 && it.bytes().all(|byte| byte.is_ascii_hexdigit()))
+}
+
 /// Returns whether the volume stands for one of the service's bind mounts.
-pub(crate) fn is_of(service: &Service, volume: &str) -> bool {
-    let mut paths = service.spec.policy.bind_backups.keys();
-    (service.stack.as_ref()).is_some_and(|stack| paths.any(|path| name(stack, path) == volume))
+pub(crate) fn is_of(state: &State, service: &Service, volume: &str) -> bool {
+    let volume = state
+        .volumes
+        .get(volume)
+        .filter(|it| it.stack == service.stack);
+    volume
+        .and_then(|it| it.spec.bind_source())
+        .is_some_and(|path| service.spec.policy.bind_backups.contains_key(path))
 }
 
 /// Returns whether a container of the same stack can write to the directory that a volume stands for.

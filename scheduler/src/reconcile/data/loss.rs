@@ -24,7 +24,9 @@ use crate::state::{Change, Draft, State};
 /// Returns the data that only this node has.
 pub fn on_node(state: &State, node: &NodeId) -> BTreeSet<Data> {
     let volumes = (state.volumes.values())
-        .filter(|volume| !volume.removing && volume.nodes().any(|home| home == node))
+        .filter(|volume| {
+            !volume.removing && !volume.spec.is_for_bind && volume.nodes().any(|home| home == node)
+        })
         .map(|volume| volume_data(volume));
     let paths = (state.data.values())
         .filter(|record| matches!(&record.location, Location::Node(home) if home == node))
@@ -79,7 +81,7 @@ pub(crate) fn lose_node(draft: &mut Draft<'_>, node: &Node, survives: impl Fn(&D
 
 /// Marks a volume as lost on a node. A global service continues with its data on the other nodes.
 pub(crate) fn lose_volume(draft: &mut Draft<'_>, volume: &Volume, node: &Node) {
-    if volume.spec.set_aside_from.is_some() {
+    if volume.spec.set_aside_from.is_some() || volume.spec.is_for_bind {
         return draft.push(Change::RemoveVolume(volume.spec.name.clone()));
     }
     let is_lost = volume.node.as_ref() == Some(&node.id)

@@ -323,6 +323,7 @@ impl From<ClusterError> for EngineError {
             | ClusterError::NotMember
             | ClusterError::AlreadyMember { .. } => StatusCode::SERVICE_UNAVAILABLE,
             ClusterError::HasWorkloads { .. }
+            | ClusterError::HasPlugin { .. }
             | ClusterError::NotEmpty { .. }
             | ClusterError::Peer(_) => StatusCode::CONFLICT,
             // This status lets a client repeat any request on a new connection (RFC 9110, section 15.5.20).

@@ -25,6 +25,8 @@ const MAX_REFUSALS: u32 = 120;
 #[derive(Serialize, Deserialize)]
 struct Record {
     plugin: String,
+    #[serde(default)]
+    is_managed: bool,
     /// By mount ID: how often the plugin has refused to unmount it.
     mounts: BTreeMap<String, u32>,
 }
@@ -50,6 +52,7 @@ impl Volumes {
         }
         let record = self.plugin_record(name)?.unwrap_or_else(|| Record {
             plugin: driver.to_owned(),
+            is_managed: false,
             mounts: BTreeMap::new(),
         });
         let device =
@@ -63,10 +66,16 @@ impl Volumes {
         mounts::mount(&bind, &data)
     }
 
-    /// Does nothing for a volume without a recorded mount.
+    /// Does nothing for a volume that no plugin has mounted.
     pub(crate) fn unmount_from_plugin(&self, name: &str) -> Result<(), VolumeError> {
         let Some(record) = self.plugin_record(name)?.filter(|it| !it.mounts.is_empty()) else {
-            return Ok(());
+            // A plugin that was removed by force has left its bind mount.
+            let is_of_plugin = self.plugin_file(name).exists();
+            return if is_of_plugin {
+                mounts::detach_below(&self.directory(name))
+            } else {
+                Ok(())
+            };
         };
         let refusal = Handle::current().block_on(self.session(name, record)?.unmount())?;
         refusal.map_or(Ok(()), |error| Err(error.into()))
@@ -80,6 +89,7 @@ impl Volumes {
                 || matches!(self.managed_plugin(&plugin), Ok(Some(_))))
             .then(|| Record {
                 plugin,
+                is_managed: false,
                 mounts: BTreeMap::new(),
             })
         };
@@ -102,17 +112,25 @@ impl Volumes {
         mounts::detach_below(&self.directory(volume))?;
         let plugin = Handle::current().block_on(self.plugin(&record.plugin))?;
         Ok(Session {
+            record: Record {
+                is_managed: plugin.managed.is_some(),
+                ..record
+            },
             volume,
             plugin,
             file: self.plugin_file(volume),
-            record,
         })
     }
 
+    /// The record of a managed plugin that was removed no longer counts: its mounts are gone, and nothing can be asked of it.
     fn plugin_record(&self, name: &str) -> Result<Option<Record>, VolumeError> {
         let path = self.plugin_file(name);
         let record = std::fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
-        if_exists::found(record).map_err(io_error("read", &path))
+        let is_removed =
+            |it: &Record| it.is_managed && matches!(self.managed_plugin(&it.plugin), Ok(None));
+        Ok(if_exists::found(record)
+            .map_err(io_error("read", &path))?
+            .filter(|it| !is_removed(it)))
     }
 
     pub(crate) fn plugin_file(&self, name: &str) -> PathBuf {

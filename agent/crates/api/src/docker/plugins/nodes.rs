@@ -1,5 +1,5 @@
 //! Changes a plugin on all nodes. The request waits for the nodes that are ready; the others catch up later.
-//! If a node cannot pull or start the plugin, the change is undone everywhere.
+//! If a node that is not drained cannot pull or start the plugin, the change is undone everywhere.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use futures::future::join_all;
 use scheduler::control_plane::Command;
 use tokio::time::{Instant, sleep};
 use wharfie_api_types::docker::plugin::PluginStatus;
-use wharfie_model::node::{Node, NodeState};
+use wharfie_model::node::{Availability, Node, NodeState};
 use wharfie_model::plugin::{Plugin, id_of};
 use wharfie_sys::tasks;
 
@@ -25,6 +25,7 @@ const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(15);
 pub(super) struct Answer {
     /// Its name.
     pub(super) node: String,
+    is_drained: bool,
     statuses: Result<BTreeMap<String, PluginStatus>, EngineError>,
 }
 
@@ -59,6 +60,7 @@ async fn ask(context: &Context, node: &Node) -> Answer {
     };
     Answer {
         node: node.name().to_owned(),
+        is_drained: node.availability == Availability::Drain,
         statuses,
     }
 }
@@ -133,6 +135,7 @@ async fn wait(context: &Context, name: &str, revision: Option<&String>) -> Resul
         for answer in answers {
             match answer.result(&id, revision) {
                 Some(Ok(())) => {}
+                Some(Err(_)) if answer.is_drained => {}
                 Some(Err(error))
                     if answer.statuses.is_ok() || all_answered.elapsed() > UNREACHABLE_TIMEOUT =>
                 {

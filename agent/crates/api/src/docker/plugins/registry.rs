@@ -88,10 +88,15 @@ pub(super) async fn pull(
         new.name = local_name(&parse(alias)?);
     }
     let (name, status) = (new.name.clone(), format!("Digest: {}", new.digest));
-    if old.is_none() && context.state().plugins.contains_key(&name) || name == full_name("local") {
+    if old.is_none() && context.state().plugins.contains_key(&name) {
         return Err(EngineError::Conflict(format!(
             "plugin {name} already exists"
         )));
+    }
+    if name == full_name("local") {
+        return Err(bad_request(
+            "`local` is the built-in driver: choose another name with --alias",
+        ));
     }
     nodes::change(context, &name, old.as_deref(), Some(new)).await?;
     let mut response = response::json(&ProgressMessage {

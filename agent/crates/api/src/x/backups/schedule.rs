@@ -30,6 +30,8 @@ const MAX_PRUNE_INTERVAL: Duration = Duration::from_hours(1);
 const SNAPSHOTS_PER_PRUNE: u32 = 6;
 /// A prune locks the repository. It holds back new jobs for at most this long while others finish.
 const PRUNE_PATIENCE: Duration = Duration::from_secs(60);
+/// The same if those have failed before: on a full repository, their retries would keep the prune out forever.
+const PRUNE_PATIENCE_WITH_RETRIES: Duration = Duration::from_mins(15);
 
 /// Runs for the lifetime of the node.
 pub async fn run_snapshots(context: Arc<Context>) {
@@ -150,7 +152,17 @@ impl Schedule {
             .into_values()
             .map(|(policy, _)| policy.every.saturating_mul(SNAPSHOTS_PER_PRUNE));
         let interval = intervals.fold(MAX_PRUNE_INTERVAL, Duration::min);
-        if self.pruned_at.elapsed() > interval + PRUNE_PATIENCE {
+        let is_retry = |job| {
+            self.delays
+                .get(job)
+                .is_some_and(|(_, delay)| *delay >= BACKOFF[0])
+        };
+        let patience = if self.running.iter().all(is_retry) {
+            PRUNE_PATIENCE_WITH_RETRIES
+        } else {
+            PRUNE_PATIENCE
+        };
+        if self.pruned_at.elapsed() > interval + patience {
             self.pruned_at = Instant::now();
         }
         self.pruned_at.elapsed() >= interval
@@ -228,4 +240,26 @@ fn digest(state: &State) -> u64 {
     Vec::from_iter(state.networks.keys()).hash(hasher);
     serde_json::to_vec(&state.cluster).ok().hash(hasher);
     hasher.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_prune_outwaits_retries_but_not_a_long_upload() {
+        for has_succeeded in [false, true] {
+            let mut schedule = Schedule {
+                running: BTreeSet::new(),
+                delays: BTreeMap::new(),
+                pruned_at: Instant::now(),
+                saved: None,
+            };
+            let job = Job::Snapshot(vec!["data".into()]);
+            schedule.finish(job.clone(), has_succeeded);
+            schedule.running.insert(job);
+            sleep(MAX_PRUNE_INTERVAL + PRUNE_PATIENCE * 2).await;
+            assert_eq!(schedule.wants_prune(&State::default()), !has_succeeded);
+        }
+    }
 }

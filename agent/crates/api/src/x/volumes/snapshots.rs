@@ -12,6 +12,7 @@ pub(crate) mod before_update;
 pub(in crate::x) mod capture;
 pub(in crate::x) mod fetch;
 pub(in crate::x) mod restore;
+mod source;
 pub(in crate::x) mod store;
 pub(in crate::x) mod take;
 
@@ -70,7 +71,7 @@ pub(in crate::x) fn restic(
     );
     Err(refusal(
         message,
-        "Bring it back, or run `wharfie repository set` again.",
+        "Start it if it is down. Otherwise, run `wharfie repository set` again.",
     ))
 }
 

@@ -11,6 +11,7 @@ use wharfie_api_types::x::snapshot::RestoreRequest;
 use wharfie_backup::restic::{Restic, select};
 use wharfie_client::Client;
 use wharfie_model::backup::{CLUSTER_STATE, RepositoryAccess};
+use wharfie_model::data::Data;
 use wharfie_model::node::Role;
 use wharfie_output as output;
 use wharfie_sys::clock::wall_time;
@@ -141,6 +142,15 @@ impl Args {
                 it.name == data.name() && it.status.as_ref().is_some_and(|it| !it.is_lost)
             })
         });
+        if restored
+            .lost
+            .iter()
+            .any(|it| matches!(it, Data::HostPath { .. }))
+        {
+            output::note(
+                "Bind mounts are not restored. If `wharfie volume snapshots` lists one, get its files with `wharfie volume restore --at latest --into NAME`.",
+            );
+        }
         let Some(error) = failure else {
             return Ok(());
         };

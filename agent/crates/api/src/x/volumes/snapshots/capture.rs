@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -27,7 +27,7 @@ use wharfie_volume::MountGuard;
 
 use super::super::host::RESUME_TIMEOUT;
 use super::super::quiet::Quiet;
-use super::{internal, restic, store};
+use super::{internal, restic, source, store};
 use crate::Context;
 use crate::docker::volumes::check_name;
 use crate::error::EngineError;
@@ -157,7 +157,7 @@ impl Capture {
         for name in self.request.contents.keys() {
             let _guard = self.context.volumes.guard(name);
             let source = self.context.volumes.attach_for_reading(name).await?;
-            check_source(&self.context, name, &source).await?;
+            source::check(&self.context, name, &source).await?;
             self.copies.push(VolumeCopy {
                 name: name.clone(),
                 source,
@@ -226,23 +226,6 @@ impl Capture {
         (self.copies, result) = done.await?;
         result
     }
-}
-
-/// Checks the source of a bind mount, which can be anything.
-async fn check_source(context: &Context, name: &str, source: &Path) -> Result<(), EngineError> {
-    let data_root = tokio::fs::canonicalize(&context.data_root)
-        .await
-        .map_err(internal)?;
-    let problem = match tokio::fs::canonicalize(source).await {
-        Ok(it) if data_root.starts_with(&it) => "it contains the data root".to_owned(),
-        Ok(it) if !it.is_dir() => "it is not a directory".to_owned(),
-        Ok(_) => return Ok(()),
-        Err(error) => error.to_string(),
-    };
-    Err(EngineError::Conflict(format!(
-        "cannot copy {} for volume {name}: {problem}",
-        source.display()
-    )))
 }
 
 fn catch_up(copies: &mut [VolumeCopy]) -> io::Result<()> {

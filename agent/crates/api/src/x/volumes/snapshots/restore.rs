@@ -8,6 +8,7 @@ use std::sync::Arc;
 use scheduler::backups::{self, failover};
 use scheduler::control_plane::command::BackupEvent;
 use scheduler::control_plane::{Command, check_copy};
+use scheduler::reconcile::data::bind_backups;
 use scheduler::state::State;
 use wharfie_api_types::x::snapshot::{RestoreRequest, RestoredVolume, Source};
 use wharfie_backup::restic::select;
@@ -180,7 +181,7 @@ fn place(
 ) -> Result<(NodeId, bool), EngineError> {
     check_single_copy(state, name)?;
     let volume = state.volumes.get(name);
-    if volume.is_some_and(|it| !it.spec.is_plain()) {
+    if volume.map_or_else(|| bind_backups::is_name(name), |it| !it.spec.is_plain()) {
         return Err(refusal(
             format!(
                 "volume {name} is a host directory, or has a `driver` or `driver_opts`, so its data cannot be replaced"
