@@ -72,6 +72,7 @@ pub(super) fn register_node(
     if node.state() != NodeState::Ready {
         node.status = NodeStatus::Ready;
         node.health.is_unresponsive = false;
+        node.health.fence = None;
         node.status_since = draft.now;
     }
     node.status_reason.clear();

@@ -83,6 +83,8 @@ fn demote_other_managers(
     }
     let demote = |row: Arc<Node>| {
         let mut row = Arc::unwrap_or_clone(row);
+        // A fenced node may have returned since this state was current.
+        row.health.fence = None;
         if row.id == *node {
             row.role = Role::Manager;
         } else if row.role == Role::Manager {

@@ -84,7 +84,12 @@ pub(crate) fn is_fenced(state: &State, task: &Task, policy: NodeLossPolicy) -> b
 
 /// Like [`is_fenced`], for any run with a lease.
 pub(crate) fn allows(state: &State, node: &Node, policy: NodeLossPolicy) -> bool {
-    match &node.health.fence {
+    match node
+        .health
+        .fence
+        .as_ref()
+        .filter(|_| node.status == NodeStatus::Down)
+    {
         None => false,
         Some(Fence::Confirmed) => true,
         Some(Fence::CommandSucceeded) => is_automatic(node, policy),

@@ -142,9 +142,12 @@ impl Trial {
             }
             Step::Return(_) => {
                 self.unseen.retain(|_, it| is_elsewhere(it));
-                self.fleet.node(name, |it| {
-                    (it.status, it.availability, it.health.fence) =
-                        (NodeStatus::Ready, Availability::Active, None)
+                self.fleet
+                    .node(name, |it| it.availability = Availability::Active);
+                let description = self.fleet.state.nodes.get(&id)?.description.clone();
+                return Some(Command::RegisterNode {
+                    node: id,
+                    description,
                 });
             }
             Step::Drain(_) => self.fleet.drain(name),
@@ -189,6 +192,23 @@ fn only_the_right_evidence_replaces_a_writer() {
         });
         assert_eq!(running, expected, "{policy:?}");
     }
+}
+
+#[test]
+fn a_fence_does_not_count_for_the_next_outage() {
+    let mut trial = Trial::new(None);
+    for step in [
+        Step::Lose("n2"),
+        Step::Fence("n2"),
+        Step::Return("n2"),
+        Step::Drain("n3"),
+        Step::Drain("n1"),
+        Step::Return("n3"),
+        Step::Lose("n2"),
+    ] {
+        trial.take(step, 20);
+    }
+    assert_eq!((trial.running(), trial.unseen.len()), (0, 1));
 }
 
 fn policies() -> impl Strategy<Value = Option<NodeLossPolicy>> {
