@@ -118,6 +118,8 @@ fn spec(stack: &str, path: &str, policy: BackupPolicy) -> VolumeSpec {
             .into(),
         backup: Some(Box::new(policy)),
         is_for_bind: true,
+        // A worker learns the stack from this, and pauses its containers.
+        labels: [("com.docker.compose.project".into(), stack.into())].into(),
         ..VolumeSpec::default()
     }
 }
