@@ -17,7 +17,8 @@
 //! knows it. The user is warned in that case, because a worker could inject its own program into
 //! every service. A *digest* is accepted only with the manifests that prove it.
 //!
-//! A worker may pull only the images of its own tasks; a manager may pull any image. A node serves
+//! A worker may pull only the images of its own tasks, and of tasks that are about to move to it. A
+//! manager may pull any image. A node serves
 //! a few blobs at a time and responds "busy" to other nodes, which then pull from the nodes that
 //! were served first.
 //!

@@ -18,7 +18,7 @@ const CONFIG_TYPE: &str = "application/vnd.docker.plugin.v1+json";
 
 /// A plugin in its registry.
 pub struct RemotePlugin {
-    /// Of its manifest, or of its index if it has several platforms.
+    /// The digest of its manifest, or of its index if it has several platforms.
     pub digest: Digest,
     /// JSON.
     pub config: Vec<u8>,
