@@ -81,21 +81,12 @@ fn a_capture_of_an_encrypted_network_holds_no_plain_text() {
     let client = deploy(&cluster, ENCRYPTED);
     assert!(!is_readable_on_the_wire(&cluster, client));
 
-    // Each node gets a new key with its next certificate.
-    let key_file =
-        |cluster: &Cluster| std::fs::read(cluster.host(1).path("data/cluster/wireguard")).unwrap();
-    let before = key_file(&cluster);
-    cluster.host(0).wharfie("cluster ca --rotate").succeeds();
-    assert_ne!(key_file(&cluster), before);
+    // The node processes are not in the data path. The manager goes first, so that it cannot mark the worker as down.
+    cluster.kill(0);
+    cluster.kill(1);
     assert!(!is_readable_on_the_wire(&cluster, client));
 
-    // The node process is not in the data path.
-    cluster.kill(1);
-    fetch(cluster.host(0), client).unwrap();
-    cluster.start(1);
-
     // Without its interface a node sends nothing, even where a default route would take it.
-    cluster.kill(0);
     let host = cluster.host(0);
     let interface = "$(ip -o link | grep -o 'whxg[0-9a-f]*')";
     host.shell(&format!(
@@ -104,7 +95,18 @@ fn a_capture_of_an_encrypted_network_holds_no_plain_text() {
     .succeeds();
     assert!(fetch(host, client).is_err());
     host.shell("ip -6 neighbour | grep fd77:").fails_with(1);
+    cluster.start(1);
     cluster.start(0);
+    cluster.wait_until_ready();
+    assert!(!is_readable_on_the_wire(&cluster, client));
+
+    // Each node gets a new key with its next certificate. The command waits only for the certificates.
+    let key_file = || std::fs::read(cluster.host(1).path("data/cluster/wireguard")).unwrap();
+    let before = key_file();
+    cluster.host(0).wharfie("cluster ca --rotate").succeeds();
+    eventually("the worker has a new key", || {
+        (key_file() != before).then_some(()).ok_or_else(String::new)
+    });
     assert!(!is_readable_on_the_wire(&cluster, client));
     remove(&cluster);
 }
