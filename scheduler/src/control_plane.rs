@@ -56,7 +56,6 @@ use self::quorum::{COMMAND_TIMEOUT_TICKS, GroupState};
 use self::resource::ContentKind;
 use serde::{Deserialize, Serialize};
 use wharfie_model::id::NodeId;
-use wharfie_model::node::{NodeState, NodeStatus};
 use wharfie_model::task_report::Report;
 use wharfie_model::time::Timestamp;
 
@@ -759,14 +758,8 @@ fn apply_status_change(draft: &mut Draft<'_>, change: NodeStatusChange) {
         return;
     }
     let mut node = (**node).clone();
-    node.status = match change.status {
-        NodeState::Ready | NodeState::Unknown => NodeStatus::Ready,
-        NodeState::Down => NodeStatus::Down,
-    };
-    node.health.is_unresponsive = change.status == NodeState::Unknown;
+    node.enter(change.status, draft.now);
     node.status_reason = change.reason;
-    node.health.fence = None;
-    node.status_since = draft.now;
     draft.push(Change::SetNode(Arc::new(node)));
 }
 

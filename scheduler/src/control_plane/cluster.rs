@@ -70,10 +70,7 @@ pub(super) fn register_node(
         node.description.wireguard_key = known_key;
     }
     if node.state() != NodeState::Ready {
-        node.status = NodeStatus::Ready;
-        node.health.is_unresponsive = false;
-        node.health.fence = None;
-        node.status_since = draft.now;
+        node.enter(NodeState::Ready, draft.now);
     }
     node.status_reason.clear();
     set(draft, node);

@@ -63,8 +63,7 @@ pub(super) fn confirm(draft: &mut Draft<'_>, node: &str) -> Result<Reply, Comman
         });
     }
     if node.status != NodeStatus::Down {
-        (node.status, node.status_since) = (NodeStatus::Down, draft.now);
-        node.health.is_unresponsive = false;
+        node.enter(NodeState::Down, draft.now);
     }
     node.status_reason = "fenced by an operator".into();
     set_fence(draft, node, Fence::Confirmed);

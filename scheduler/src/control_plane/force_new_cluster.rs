@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use thiserror::Error;
 use wharfie_model::id::NodeId;
-use wharfie_model::node::{Node, NodeStatus, Role};
+use wharfie_model::node::{Node, NodeState, Role};
 use wharfie_model::time::Timestamp;
 
 use crate::raft::{self, EntryKind, HardState, Members, PersistedState, SnapshotMeta};
@@ -89,10 +89,9 @@ fn demote_other_managers(
             row.role = Role::Manager;
         } else if row.role == Role::Manager {
             row.role = Role::Worker;
-            row.status = NodeStatus::Down;
+            row.enter(NodeState::Down, now);
             row.status_reason =
                 "removed from the managers by `cluster recover` or `cluster restore`".to_owned();
-            row.status_since = now;
         }
         (row.id.clone(), Arc::new(row))
     };

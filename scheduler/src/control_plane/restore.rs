@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use wharfie_model::data::Data;
 use wharfie_model::id::{ContainerId, NodeId};
-use wharfie_model::node::{Node, NodeStatus, Role};
+use wharfie_model::node::{Node, NodeState, Role};
 use wharfie_model::node_health::AfterRestore;
 use wharfie_model::stack::StackRemoval;
 use wharfie_model::task::{DesiredState, Task, TaskState, TaskStatus};
@@ -93,9 +93,8 @@ pub fn restore(
     row.address = host.address;
     row.public_key = host.public_key;
     row.role = Role::Manager;
-    row.status = NodeStatus::Ready;
+    row.enter(NodeState::Ready, now);
     row.status_reason = String::new();
-    row.status_since = now;
     row.unreachable_peers.clear();
     row.health = Default::default();
     state.nodes.insert(node.clone(), Arc::new(row));

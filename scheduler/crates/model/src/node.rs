@@ -173,6 +173,17 @@ impl Node {
             NodeStatus::Down => NodeState::Down,
         }
     }
+
+    /// Enters a state. A fence is evidence about one outage, so it does not carry over.
+    pub fn enter(&mut self, state: NodeState, now: Timestamp) {
+        self.status = match state {
+            NodeState::Ready | NodeState::Unknown => NodeStatus::Ready,
+            NodeState::Down => NodeStatus::Down,
+        };
+        self.health.is_unresponsive = state == NodeState::Unknown;
+        self.health.fence = None;
+        self.status_since = now;
+    }
 }
 
 #[cfg(any(test, feature = "testing"))]

@@ -1,6 +1,7 @@
 use std::sync::Arc;
 
 use wharfie_model::cluster::{CertificateAuthority, Cluster, ClusterSettings, Secret};
+use wharfie_model::node::NodeStatus;
 use wharfie_model::volume::VolumeSpec;
 
 use super::*;
