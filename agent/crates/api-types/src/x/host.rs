@@ -66,4 +66,6 @@ pub struct ImagePrefetch {
     pub node: NodeId,
     pub image: String,
     pub pin: ImagePin,
+    /// Defaults to the node's own.
+    pub platform: Option<String>,
 }

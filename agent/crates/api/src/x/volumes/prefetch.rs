@@ -7,35 +7,57 @@ use scheduler::assignment::spec_of;
 use tokio::time::sleep;
 use wharfie_api_types::x::host::ImagePrefetch;
 use wharfie_distribution::puller::ImageRequest;
+use wharfie_image::Platform;
 use wharfie_model::container::PullPolicy;
 use wharfie_model::id::NodeId;
-use wharfie_model::task::Task;
+use wharfie_model::task::{Task, TaskState};
 
 use crate::endpoint::body::Json;
-use crate::error::EngineError;
+use crate::error::{EngineError, bad_request};
 use crate::response::ApiResult;
 use crate::{Context, proxy};
 
 /// Well within the minute for which a grant lasts.
 const GRANT_INTERVAL: Duration = Duration::from_secs(20);
 
-/// Failures are only logged: the node may still get an image from its registry.
-pub(super) async fn images(context: &Context, tasks: &[Arc<Task>], to: &NodeId) {
+/// Fails if a running container could not start on the node, unless a registry may still provide its image.
+pub(super) async fn images(
+    context: &Context,
+    tasks: &[Arc<Task>],
+    to: &NodeId,
+) -> Result<(), EngineError> {
     let state = context.state();
+    // An earlier release lacks the endpoints.
+    let current = |node: &NodeId| {
+        state
+            .nodes
+            .get(node)
+            .filter(|it| it.description.supports_failover)
+    };
     for task in tasks {
         if let (Some(from), Some(spec)) = (&task.node, spec_of(&state, task))
+            && let (Some(_), Some(node)) = (current(from), current(to))
             && let Some(pin) = spec.container.pin.clone()
         {
             let request = ImagePrefetch {
                 node: to.clone(),
                 image: spec.container.image.clone(),
                 pin,
+                platform: spec.container.platform.clone(),
             };
             if let Err(error) = transfer(context, from, &request).await {
+                if request.pin.digest.is_none() && task.status.state == TaskState::Running {
+                    return Err(EngineError::Conflict(format!(
+                        "node {} cannot get image {}, so nothing was moved: {error}",
+                        node.name(),
+                        request.image
+                    )));
+                }
                 tracing::info!(%error, image = request.image, "cannot pull an image ahead of a move");
             }
         }
     }
+    Ok(())
 }
 
 async fn transfer(
@@ -75,9 +97,15 @@ pub(in crate::x) fn grant(context: &Context, request: &ImagePrefetch) -> Json<()
 
 /// `POST /x/host/images/prefetch`
 pub(in crate::x) async fn pull(context: &Context, request: &ImagePrefetch) -> ApiResult<Json<()>> {
+    let platform = request
+        .platform
+        .as_deref()
+        .map(str::parse::<Platform>)
+        .transpose();
+    let platform = platform.map_err(|error| bad_request(error.to_string()))?;
     let image = ImageRequest {
         image: &request.image,
-        platform: None,
+        platform: platform.as_ref(),
         policy: PullPolicy::Never,
         pin: Some(&request.pin),
         login: None,
