@@ -206,7 +206,7 @@ impl Args {
                         existing.push(name);
                     }
                 }
-                remove_all(&client, "/networks", &existing).await
+                remove_all(&client, &existing, |it| format!("/networks/{}", escape(it))).await
             }
             Command::Prune(options) => prune::prune(context, PruneTarget::Networks, &options).await,
             Command::Inspect { format, networks } => {

@@ -12,7 +12,7 @@ use wharfie_model::plugin::Privilege;
 use wharfie_output as output;
 use wharfie_output::template::{RowFormat, parse_inspect_format};
 
-use super::resource::{Filter, filtered, inspect_all, success_unless};
+use super::resource::{Filter, filtered, inspect_all, remove_all};
 use super::{CommandResult, prune};
 use crate::error::CliError;
 use crate::project::Context;
@@ -135,7 +135,10 @@ impl Args {
                 output::line(format!("Upgraded plugin {plugin} to {remote}"));
             }
             Command::Rm { force, plugins } => {
-                return remove(&context.client().await?, &plugins, force).await;
+                return remove_all(&context.client().await?, &plugins, |it| {
+                    path(it, &format!("?force={force}"))
+                })
+                .await;
             }
         }
         Ok(ExitCode::SUCCESS)
@@ -280,20 +283,6 @@ impl ListArgs {
         }
         Ok(())
     }
-}
-
-async fn remove(client: &Client, plugins: &[String], force: bool) -> CommandResult {
-    let mut errors = Vec::new();
-    for plugin in plugins {
-        match client
-            .call(Method::DELETE, &path(plugin, &format!("?force={force}")))
-            .await
-        {
-            Ok(()) => output::line(plugin),
-            Err(error) => errors.extend(error.failure()),
-        }
-    }
-    success_unless(&errors)
 }
 
 fn path(plugin: &str, rest: &str) -> String {

@@ -8,7 +8,7 @@ use clap::ValueEnum;
 use hyper::Method;
 use serde::Serialize as _;
 use serde_json::Value;
-use wharfie_client::{Client, escape, url};
+use wharfie_client::{Client, url};
 use wharfie_model::node::{Availability, Role};
 use wharfie_model::sorted_json;
 use wharfie_output as output;
@@ -105,11 +105,14 @@ impl From<AvailabilityArg> for Availability {
 }
 
 /// Removes as many of the resources as possible, and reports any errors at the end.
-pub(super) async fn remove_all(client: &Client, path: &str, names: &[String]) -> CommandResult {
+pub(super) async fn remove_all(
+    client: &Client,
+    names: &[String],
+    path_of: impl Fn(&str) -> String,
+) -> CommandResult {
     let mut errors = Vec::new();
     for name in names {
-        let path = format!("{path}/{}", escape(name));
-        match client.call(Method::DELETE, &path).await {
+        match client.call(Method::DELETE, &path_of(name)).await {
             Ok(()) => output::line(name),
             Err(error) => errors.extend(error.failure()),
         }

@@ -129,7 +129,12 @@ impl Args {
                 }
                 Ok(ExitCode::SUCCESS)
             }
-            Command::Rm { names } => remove_all(&context.client().await?, path, &names).await,
+            Command::Rm { names } => {
+                remove_all(&context.client().await?, &names, |it| {
+                    format!("{path}/{}", escape(it))
+                })
+                .await
+            }
             Command::Inspect { format, names } => {
                 let path = |name: &str| format!("{path}/{}", escape(name));
                 inspect_all(&context.client().await?, &names, format.as_ref(), path).await

@@ -6,7 +6,7 @@ use clap::Subcommand;
 use hyper::Method;
 use jiff::Timestamp;
 use wharfie_api_types::x::ui::{CreatedUiToken, NewUiToken, UiTokenView};
-use wharfie_client::Client;
+use wharfie_client::{Client, escape};
 use wharfie_output as output;
 use wharfie_output::Table;
 
@@ -71,7 +71,9 @@ impl Action {
                     output::result(table(&tokens));
                 }
             }
-            Self::Rm { names } => return remove_all(client, TOKENS, &names).await,
+            Self::Rm { names } => {
+                return remove_all(client, &names, |it| format!("{TOKENS}/{}", escape(it))).await;
+            }
         }
         Ok(ExitCode::SUCCESS)
     }
