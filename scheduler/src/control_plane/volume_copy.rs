@@ -183,6 +183,11 @@ fn obstacle(state: &State, volume: &Volume, to: Option<&NodeId>) -> Option<&'sta
     if failover::is_being_set_aside(state, &volume.spec.name, to) {
         return Some("the node is still setting its former data aside");
     }
+    if volume.spec.plugin().is_some() {
+        return Some(
+            "its plugin stores its files; if that storage is available on all nodes, set `x-wharfie: {shared: true}`",
+        );
+    }
     if !volume.spec.is_plain() {
         return Some(
             "its files belong on the device in its driver options. Copy or unpack them there, and run `wharfie volume adopt VOLUME NODE` if that is another node",

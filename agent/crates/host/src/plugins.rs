@@ -60,6 +60,14 @@ impl Plugins {
         exec_root: &Path,
         assignment_rx: watch::Receiver<Arc<Assignment>>,
     ) -> Arc<Self> {
+        // A plugin without a status would count as removed.
+        let untried = PluginStatus {
+            revision: Some(String::new()),
+            error: None,
+        };
+        let statuses = installed(data_root)
+            .into_iter()
+            .map(|id| (id, untried.clone()));
         Arc::new(Self {
             data_root: data_root.into(),
             exec_root: exec_root.into(),
@@ -68,7 +76,7 @@ impl Plugins {
             puller: drivers.puller.clone(),
             volumes: drivers.volumes.clone(),
             assignment_rx,
-            statuses: Mutex::default(),
+            statuses: Mutex::new(statuses.collect()),
         })
     }
 

@@ -33,7 +33,7 @@ pub struct PluginSettings {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PluginStatus {
-    /// `None` for a removal.
+    /// `None` for a removal, and empty before the first attempt.
     pub revision: Option<String>,
     pub error: Option<String>,
 }

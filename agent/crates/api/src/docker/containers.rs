@@ -203,6 +203,7 @@ pub(crate) async fn create(context: &Context, mut request: ApiRequest) -> ApiRes
             .cloned()
             .collect();
         let env = CreateEnv {
+            has_plugin: &|name| super::plugins::exists(context, name),
             network: &|text| {
                 let network = lookup::network(&state, text).ok()?;
                 Some(network.spec.name.clone())

@@ -46,6 +46,8 @@ pub(crate) struct CreateEnv<'a> {
     pub(crate) volume_source: &'a dyn Fn(&str) -> Option<String>,
     /// The image's exposed ports (`80/tcp`), for `PublishAllPorts`.
     pub(crate) image_ports: &'a [String],
+    /// Returns whether a volume plugin has this name.
+    pub(crate) has_plugin: &'a dyn Fn(&str) -> bool,
 }
 
 /// Docker log drivers that wharfie does not support. It writes the output to files instead, as
@@ -152,7 +154,7 @@ pub(crate) fn service(
     };
     check_joined(&spec, env)?;
     if !matches!(host.volume_driver.as_str(), "" | "local") {
-        refuse_volume_driver(&host.volume_driver, &spec)?;
+        refuse_volume_driver(&host.volume_driver, &spec, env)?;
     }
     Ok(ServiceSpec {
         name: name.unwrap_or_default().to_owned(),
@@ -244,7 +246,11 @@ fn check_joined_network(body: &CreateBody) -> Result<(), EngineError> {
 }
 
 /// Rejects any volume driver other than `local`. The driver has no effect if there are no volumes.
-fn refuse_volume_driver(driver: &str, spec: &ContainerSpec) -> Result<(), EngineError> {
+fn refuse_volume_driver(
+    driver: &str,
+    spec: &ContainerSpec,
+    env: &CreateEnv<'_>,
+) -> Result<(), EngineError> {
     let is_volume = |mount: &Mount| {
         matches!(
             mount.source,
@@ -254,7 +260,7 @@ fn refuse_volume_driver(driver: &str, spec: &ContainerSpec) -> Result<(), Engine
     if !spec.mounts.iter().any(is_volume) {
         return Ok(());
     }
-    if wharfie_volume::plugin::names().contains(driver) {
+    if (env.has_plugin)(driver) {
         return Err(bad_request(format!(
             "--volume-driver is not supported: use --mount source=NAME,target=PATH,volume-driver={driver}"
         )));

@@ -131,6 +131,12 @@ fn all(context: &Context) -> Vec<Arc<Plugin>> {
     }
 }
 
+/// Returns whether a volume plugin of either kind has this name.
+pub(super) fn exists(context: &Context, name: &str) -> bool {
+    wharfie_volume::plugin::names().contains(name)
+        || all(context).iter().any(|it| it.name == full_name(name))
+}
+
 /// Finds a plugin by its name, or by a unique prefix of its ID.
 fn find(context: &Context, name: &str) -> Result<Arc<Plugin>, EngineError> {
     let all = all(context);

@@ -22,7 +22,6 @@ use wharfie_volume::plugin::{self, PluginError};
 
 use super::{DIRECTORY, bundle, delete};
 
-/// Both as in Docker.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -12,6 +12,7 @@ fn translate(json: &str) -> Result<ServiceSpec, EngineError> {
         None,
         &body,
         &CreateEnv {
+            has_plugin: &|_| false,
             network: &network,
             container: &container,
             volume_source: &container,
@@ -202,6 +203,7 @@ fn a_container_can_be_recreated_from_inspect_output() {
         ..again
     };
     let env = CreateEnv {
+        has_plugin: &|_| false,
         network: &|_| None,
         container: &|_| None,
         volume_source: &|_| None,
