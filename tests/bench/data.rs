@@ -1,7 +1,8 @@
 //! Measures backups, moves and failovers of PostgreSQL with 1 GB of data: `cargo xtask bench data`.
 //!
 //! Each row is the median of three runs. Set `TMPDIR` to measure another file system. The arguments `backups`,
-//! `pauses`, `failover` and `shared` select rows.
+//! `plain`, `failover` and `shared` select rows. `plain` needs no repository, so it also measures an earlier
+//! release that `WHARFIE` names.
 
 #![allow(clippy::print_stdout, clippy::unwrap_used)]
 
@@ -24,7 +25,7 @@ services:
     volumes: ['data:/var/lib/postgresql/data']
     healthcheck: {test: pg_isready -h 127.0.0.1, interval: 1s, retries: 60}
     deploy: {placement: {constraints: [node.role == worker]}}
-    x-wharfie: {on_node_loss: POLICY}
+    x-wharfie: {POLICY}
   client:
     image: postgres:15
     init: true
@@ -38,11 +39,11 @@ volumes:
 const SNAPSHOT: &str = "volume snapshot app_data";
 
 fn main() {
-    if ["backups", "pauses", "failover"]
-        .into_iter()
-        .any(is_selected)
-    {
+    if ["backups", "failover"].into_iter().any(is_selected) {
         local_volume();
+    }
+    if is_selected("plain") {
+        plain_volume();
     }
     if is_selected("shared") {
         shared_volume();
@@ -59,12 +60,15 @@ fn local_volume() {
     let host = cluster.host(0);
     import_images(host, "postgres");
     storage.set_repository(host).succeeds();
-    deploy(host, "restore", "{x-wharfie: {backup: {every: 24h}}}");
+    deploy(
+        host,
+        "on_node_loss: restore",
+        "{x-wharfie: {backup: {every: 24h}}}",
+    );
     if is_selected("backups") {
         backups(&cluster, &storage);
-    }
-    if is_selected("pauses") {
-        pauses(host);
+        row("pause without any action, s", || pause(host, "version"));
+        row("pause in a snapshot, s", || pause(host, SNAPSHOT));
     }
     if is_selected("failover") {
         restores(&mut cluster, &storage);
@@ -100,7 +104,7 @@ fn shared_volume() {
         "{{driver_opts: {{type: none, o: bind, device: {}}}, x-wharfie: {{shared: true}}}}",
         storage.path("mount")
     );
-    deploy(cluster.host(0), "replace", &shared);
+    deploy(cluster.host(0), "on_node_loss: replace", &shared);
     row("failover on shared storage, s", || {
         failover(&mut cluster, |host| mounts.push(storage.mount(host)))
     });
@@ -153,35 +157,49 @@ fn backups(cluster: &Cluster, storage: &Storage) {
         "peak growth of the agent, MB: {:.2}",
         memory("VmHWM:") - before
     );
-    row("backup file, s", || {
-        time(|| {
-            host.wharfie(&format!("volume backup app_data {}", storage.path("file")))
-                .succeeds()
-        })
-    });
-    println!("its size, MB: {:.2}", megabytes("file"));
     host.wharfie("-p app start --wait").succeeds();
 }
 
-fn pauses(host: &Host) {
-    let pause = |words: &str| {
-        let since = sql(host, "select localtimestamp");
-        std::thread::sleep(secs(3));
-        host.wharfie(words).succeeds();
-        std::thread::sleep(secs(4));
-        number(&sql(
-            host,
-            &format!(
-                "select extract(epoch from max(gap)) from (select lead(mtime, 1, localtimestamp) over (order by mtime) - mtime gap from pgbench_history where mtime > '{since}') gaps"
-            ),
-        ))
-    };
-    row("pause without any action, s", || pause("version"));
-    row("pause in a snapshot, s", || pause(SNAPSHOT));
-    row("pause in a restart, s", || pause("-p app restart db"));
+fn plain_volume() {
+    let (storage, cluster) = (Storage::new(), Cluster::without_images(1, 2));
+    let (host, file) = (cluster.host(0), storage.path("file"));
+    import_images(host, "postgres");
+    deploy(host, "", "{}");
+    row("pause in a restart, s", || pause(host, "-p app restart db"));
     row("pause in a move, s", || {
-        pause(&format!("volume move app_data node{}", 3 - node(host)))
+        pause(
+            host,
+            &format!("volume move app_data node{}", 3 - node(host)),
+        )
     });
+    host.wharfie("-p app stop client").succeeds();
+    sql(host, "checkpoint");
+    row("backup file, s", || {
+        time(|| {
+            host.wharfie(&format!("volume backup app_data {file}"))
+                .succeeds()
+        })
+    });
+    println!(
+        "its size, MB: {}",
+        fs::metadata(file).unwrap().len() / 1_000_000
+    );
+    host.wharfie("-p app down -v").succeeds();
+}
+
+/// Returns the longest time between two transactions of the client around a command.
+fn pause(host: &Host, words: &str) -> f64 {
+    let since = sql(host, "select localtimestamp");
+    std::thread::sleep(secs(3));
+    host.wharfie(words).succeeds();
+    std::thread::sleep(secs(4));
+    let gaps = format!(
+        "select lead(mtime, 1, localtimestamp) over (order by mtime) - mtime gap from pgbench_history where mtime > '{since}'"
+    );
+    number(&sql(
+        host,
+        &format!("select extract(epoch from max(gap)) from ({gaps}) gaps"),
+    ))
 }
 
 /// Returns the time from a power failure to the first answer. `prepare` gets the host when it boots again.
