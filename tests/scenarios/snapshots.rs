@@ -143,6 +143,11 @@ fn a_broken_repository_is_reported_and_changes_nothing() {
     wait_for(&host, "volume ls", "the last trial restore of volume");
     host.wharfie(WORD).says("newer");
     assert_eq!(host.state("app-db-1").pid, pid);
+    fs::rename(storage.path("repository"), storage.path("unmounted")).unwrap();
+    storage
+        .set_repository(&host)
+        .succeeds()
+        .says("lacks its snapshots");
     host.wharfie("-p app down -v").succeeds();
 }
 
@@ -283,6 +288,12 @@ fn a_bind_mount_is_backed_up_where_it_is() {
     host.compose("app", &file.replace(&files, "/var/log"), "up -d")
         .fails_with(1)
         .says("system directory");
+    host.compose(
+        "app",
+        &file.replace(&files, &storage.path("passphrase")),
+        "up -d",
+    )
+    .says("is a file");
     host.compose("app", &plain, "up -d").succeeds();
     let container = host.wharfie("-p app ps -q").stdout;
     host.compose("app", &file, "up -d").succeeds();
@@ -371,5 +382,68 @@ fn a_node_keeps_the_repository_for_the_others() {
     ))
     .succeeds();
     cluster.start(2);
+    cluster.host(0).wharfie("-p app down -v").succeeds();
+}
+
+#[test]
+fn an_automatic_rollback_keeps_the_backups_of_a_directory() {
+    let (storage, host) = (Storage::new(), Host::new());
+    storage.set_repository(&host).succeeds();
+    let file = |directory: &str, command: &str| {
+        let source = storage.path(directory);
+        format!(
+            "
+services:
+  db:
+    image: busybox:1.35
+    init: true
+    command: {command}
+    volumes: [{{type: bind, source: {source}, target: /data, x-wharfie: {{backup: {{every: 1h}}}}}}]
+    deploy: {{update_config: {{failure_action: rollback}}}}
+"
+        )
+    };
+    host.compose("app", &file("files", "sleep 1000"), "up -d")
+        .succeeds();
+    let names = host.wharfie("volume ls -q").says("app_files").stdout;
+    host.compose("app", &file("mount", "/missing"), "up -d")
+        .fails_with(1);
+    wait_for(&host, "-p app exec -T db echo back-again", "back-again");
+    host.wharfie(&format!("volume snapshot {names}")).succeeds();
+    host.wharfie("-p app down -v").succeeds();
+}
+
+#[test]
+fn an_image_without_a_registry_survives_its_host() {
+    let (storage, mut cluster) = (Storage::new(), Cluster::without_images(1, 2));
+    let (host, source) = (cluster.host(0), cluster.host(1));
+    source.import("busybox", "busybox:1.35", &[]);
+    let id = source.wharfie("image ls -q").succeeds().stdout;
+    storage.set_repository(host).succeeds();
+    for node in ["node0", "node2"] {
+        host.wharfie(&format!("node update --availability drain {node}"))
+            .succeeds();
+    }
+    host.compose("app", &FILE.replace("wait", "restore"), "up -d")
+        .succeeds();
+    host.wharfie("node update --availability active node2")
+        .succeeds();
+    save(host);
+    wait_for(host, "image ls -aq", id.trim());
+
+    // A move stops nothing if the other node cannot store the image.
+    let (pid, unfinished) = (
+        cluster.pid_of(1, "app-db-1"),
+        cluster.host(2).path("data/images/tmp"),
+    );
+    fs::remove_dir(&unfinished).unwrap();
+    host.wharfie("volume move app_data app_log node2")
+        .fails_with(1)
+        .says("cannot get image");
+    assert_eq!(cluster.pid_of(1, "app-db-1"), pid);
+    fs::create_dir(&unfinished).unwrap();
+
+    cluster.power_off(1);
+    wait_for(cluster.host(0), WORD, "saved");
     cluster.host(0).wharfie("-p app down -v").succeeds();
 }

@@ -86,6 +86,10 @@ impl Files for Disk {
         path.exists()
     }
 
+    fn is_file(&self, path: &Path) -> bool {
+        path.is_file()
+    }
+
     fn fetch(&self, remote: &Remote) -> Result<Fetched, FetchError> {
         let mut all_fetched = self.fetched.lock();
         if let Some((_, fetched)) = all_fetched.iter().find(|(other, _)| other == remote) {

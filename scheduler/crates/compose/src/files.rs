@@ -23,6 +23,11 @@ pub trait Files {
 
     fn exists(&self, path: &Path) -> bool;
 
+    /// Returns whether the path is known to lead to a regular file.
+    fn is_file(&self, path: &Path) -> bool {
+        self.read(path).is_ok()
+    }
+
     /// Fetches a remote Compose file, so that it can be read from a local path.
     ///
     /// # Errors

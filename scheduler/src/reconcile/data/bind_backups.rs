@@ -7,7 +7,7 @@ use std::sync::Arc;
 use wharfie_model::backup::BackupPolicy;
 use wharfie_model::data::Location;
 use wharfie_model::id::NodeId;
-use wharfie_model::service::Service;
+use wharfie_model::service::{PROJECT_LABEL, Service};
 use wharfie_model::sha256::Sha256;
 use wharfie_model::task::{DesiredState, Task};
 use wharfie_model::volume::{Volume, VolumeSpec};
@@ -119,7 +119,7 @@ fn spec(stack: &str, path: &str, policy: BackupPolicy) -> VolumeSpec {
         backup: Some(Box::new(policy)),
         is_for_bind: true,
         // A worker learns the stack from this, and pauses its containers.
-        labels: [("com.docker.compose.project".into(), stack.into())].into(),
+        labels: [(PROJECT_LABEL.into(), stack.into())].into(),
         ..VolumeSpec::default()
     }
 }

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use clap::Subcommand;
 use hyper::Method;
 use wharfie_api_types::x::snapshot::RepositoryView;
+use wharfie_client::Client;
 use wharfie_model::backup::RepositoryAccess;
 use wharfie_model::cluster::Secret;
 use wharfie_output as output;
@@ -77,11 +78,7 @@ impl Args {
                 location,
             } => {
                 let access = credentials.access(&location, &passphrase.read_new()?)?;
-                context
-                    .node()
-                    .await?
-                    .send(Method::PUT, PATH, &access)
-                    .await?;
+                set(&context.node().await?, &access).await?;
                 output::line(access.public_location());
                 output::note(
                     "Keep the passphrase somewhere else: without it, the backups cannot be restored.",
@@ -95,4 +92,22 @@ impl Args {
         }
         Ok(ExitCode::SUCCESS)
     }
+}
+
+/// Warns if the snapshots are left behind: a disk that is not mounted looks like a new location.
+async fn set(client: &Client, access: &RepositoryAccess) -> Result<(), CliError> {
+    let previous = match client.get::<RepositoryView>(PATH).await {
+        Err(error) if error.status() == Some(409) => None,
+        found => Some(found?),
+    };
+    client.send(Method::PUT, PATH, access).await?;
+    if let Some(previous) = previous
+        && client.get::<RepositoryView>(PATH).await?.id != previous.id
+    {
+        output::note(format!(
+            "warning: this is not the repository that was at {}, and lacks its snapshots. If its storage is not mounted, mount it and run this command again",
+            previous.location
+        ));
+    }
+    Ok(())
 }

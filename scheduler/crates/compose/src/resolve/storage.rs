@@ -68,6 +68,12 @@ impl Resolver<'_> {
             if let Some((title, help)) = bind_backup_problem(service, mount) {
                 self.problems.error(node.span, title).set_help(help);
             } else if let Some(source) = text(mount, "source") {
+                if self.context.files.is_file(Path::new(&source)) {
+                    let title = format!("`backup` needs a directory, but `{source}` is a file");
+                    self.problems
+                        .error(node.span, title)
+                        .set_help("put the file in its own directory, and mount that");
+                }
                 policies.insert(source, self.backup_policy(node));
             }
         }

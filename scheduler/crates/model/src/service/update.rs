@@ -111,7 +111,18 @@ impl Service {
         let mut spec = ServiceSpec::clone(self.versions.get(&previous)?);
         spec.update = self.spec.update.clone();
         spec.rollback = self.spec.rollback.clone();
-        spec.policy = self.spec.policy.clone();
+        let former = std::mem::replace(&mut spec.policy, self.spec.policy.clone());
+        // The update may have moved a directory, and the one that is in use again needs its backups.
+        let is_written = |directory: &String| {
+            let mut writable = spec.container.mounts.iter().filter(|it| !it.read_only);
+            writable
+                .any(|it| matches!(&it.source, MountSource::Bind { path, .. } if path == directory))
+        };
+        let backups = former
+            .bind_backups
+            .into_iter()
+            .chain(spec.policy.bind_backups);
+        spec.policy.bind_backups = backups.filter(|(path, _)| is_written(path)).collect();
         // The replica count is not versioned, and a service that was taken over remains a service.
         if let (
             ServiceMode::Replicated { .. } | ServiceMode::Standalone { .. },

@@ -3,6 +3,7 @@
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
+use nix::errno::Errno;
 use nix::fcntl::OFlag;
 use nix::sys::stat::fstat;
 use scheduler::assignment::spec_of;
@@ -24,15 +25,20 @@ pub(super) async fn check(context: &Context, name: &str, source: &Path) -> Resul
     );
     let checked = tasks::spawn_blocking(move || {
         let found = path.metadata()?;
-        let is_other = |(pid, target): &(u32, String)| {
-            identity(*pid, target).is_ok_and(|it| it != (found.dev(), found.ino()))
-        };
+        let mut is_replaced = false;
+        for (pid, target) in &mounts {
+            match identity(*pid, target) {
+                // The container has exited meanwhile.
+                Err(Errno::ENOENT | Errno::ESRCH) => {}
+                mounted => is_replaced |= mounted? != (found.dev(), found.ino()),
+            }
+        }
         Err(std::io::Error::other(
             if data_root.canonicalize()?.starts_with(path.canonicalize()?) {
                 "it contains the data root"
             } else if !found.is_dir() {
                 "it is not a directory"
-            } else if mounts.iter().any(is_other) {
+            } else if is_replaced {
                 "it was replaced or unmounted, and a container still writes to the former directory; put that back, or restart the container"
             } else {
                 return Ok(());
@@ -80,7 +86,7 @@ async fn mounts(context: &Context, volume: &str) -> Result<Vec<(u32, String)>, E
     Ok(found)
 }
 
-/// Fails if the container has exited meanwhile.
+/// Returns the device and the inode of a path in a container.
 fn identity(pid: u32, target: &str) -> nix::Result<(u64, u64)> {
     let root = Root::of_host(Path::new(&format!("/proc/{pid}/root/")))?;
     fstat(root.open(Path::new(target), OFlag::O_PATH)?).map(|it| (it.st_dev, it.st_ino))
