@@ -86,6 +86,7 @@ fn round(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Option<Timestamp>
     place::pass(draft, open);
     let next_evaluation = rollout::evaluate(draft, cache);
     data::bind_backups::pass(draft);
+    fencing::pass(draft);
     reap::pass(draft);
     handover::pass(draft);
     [

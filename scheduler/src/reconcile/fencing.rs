@@ -16,17 +16,16 @@ use wharfie_model::cluster::Secret;
 use wharfie_model::fencing::{Autonomy, Fence, NodeLossPolicy};
 use wharfie_model::id::{NodeId, TaskId};
 use wharfie_model::node::{Node, NodeState, NodeStatus};
+use wharfie_model::service::Service;
 use wharfie_model::task::{DesiredState, Task};
 
 use super::data::{self, shared};
 use super::{slot, volume_copies};
-use crate::state::State;
+use crate::state::{Change, Draft, State};
 
 /// Returns the policy of an exclusive container, or `None` for any other.
 pub fn policy(state: &State, task: &Task) -> Option<NodeLossPolicy> {
-    let service = state
-        .service_of(task)
-        .filter(|it| !it.is_standalone() && !it.is_on_each_node())?;
+    let service = movable_service(state, task)?;
     let is_singleton = service.spec.container_name.is_some() || service.is_scheduled();
     match service.spec.container.on_node_loss {
         None => shared::is_single_writer(state, task).then_some(NodeLossPolicy::Wait),
@@ -42,12 +41,43 @@ pub fn policy(state: &State, task: &Task) -> Option<NodeLossPolicy> {
 /// Returns the autonomy of a run that has just been placed.
 pub(super) fn autonomy(state: &State, task: &Task) -> Autonomy {
     let has_leases = || node_of(state, task).is_some_and(|it| it.description.supports_failover);
-    match policy(state, task) {
+    match policy(state, task).or_else(|| future_policy(state, task)) {
         None => Autonomy::Full,
         // No other node can run it.
         Some(NodeLossPolicy::Wait) if !data::held_by(state, task).is_empty() => Autonomy::Full,
         Some(NodeLossPolicy::Replace | NodeLossPolicy::Restore) if has_leases() => Autonomy::Leased,
         Some(_) => Autonomy::KeepRunning,
+    }
+}
+
+/// Returns the policy that a replica would have as the only writer. Scaling down restarts nothing, and a
+/// running container cannot be given a lease.
+fn future_policy(state: &State, task: &Task) -> Option<NodeLossPolicy> {
+    let policy = movable_service(state, task)?.spec.container.on_node_loss;
+    policy.filter(|_| !shared::written(state, task).is_empty())
+}
+
+fn movable_service<'a>(state: &'a State, task: &Task) -> Option<&'a Arc<Service>> {
+    state
+        .service_of(task)
+        .filter(|it| !it.is_standalone() && !it.is_on_each_node())
+}
+
+/// Restricts the runs that this decision has made exclusive: their node must not restart them after it was fenced.
+pub(super) fn pass(draft: &mut Draft<'_>) {
+    let state = draft.state();
+    let affected = draft.changes().iter().flat_map(|change| match change {
+        Change::SetService(it) => state.service_tasks(&it.id).cloned().collect(),
+        Change::SetVolume(it) if it.spec.is_shared() => volume_copies::users(state, &it.spec.name),
+        _ => Vec::new(),
+    });
+    let exclusive = affected
+        .filter(|it| it.autonomy.is_full() && slot::is_live(it) && !autonomy(state, it).is_full());
+    for task in Vec::from_iter(exclusive) {
+        draft.set_task(Task {
+            autonomy: Autonomy::KeepRunning,
+            ..Task::clone(&task)
+        });
     }
 }
 

@@ -76,6 +76,10 @@ impl<'a> Draft<'a> {
         self.changes.push(change);
     }
 
+    pub(crate) fn changes(&self) -> &[Change] {
+        &self.changes
+    }
+
     /// Returns the number of changes so far.
     pub fn len(&self) -> usize {
         self.changes.len()

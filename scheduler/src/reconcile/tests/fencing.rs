@@ -12,8 +12,11 @@ use wharfie_model::task::{DesiredState, Task, TaskState};
 
 use super::fleet::{Fate, Fleet};
 use crate::control_plane::command::{Command, Dependents, DeployOptions, Force, Orphans, Volumes};
+use crate::control_plane::execute;
 use crate::control_plane::tests::world::{rollback_of, stack};
-use crate::reconcile::slot;
+use crate::reconcile::{ReconcileCache, reconcile, slot};
+use crate::state::Draft;
+use crate::state::draft::IdGenerator;
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 
@@ -209,6 +212,34 @@ fn a_fence_does_not_count_for_the_next_outage() {
         trial.take(step, 20);
     }
     assert_eq!((trial.running(), trial.unseen.len()), (0, 1));
+}
+
+#[test]
+fn the_last_of_several_replicas_is_protected_like_any_single_writer() {
+    for (policy, expected) in [
+        (None, Autonomy::KeepRunning),
+        (Some(NodeLossPolicy::Replace), Autonomy::Leased),
+    ] {
+        let mut fleet = Fleet::new("n1\nn2");
+        fleet
+            .command(deployment("db v1 x2 volume data", policy))
+            .unwrap();
+        fleet.run(20);
+        // The leader executes a command and reconciles in one decision.
+        let mut ids = IdGenerator::new([1; 32]);
+        let mut draft = Draft::new(&fleet.state, &mut ids, fleet.now);
+        execute(&mut draft, deployment("db v1 x1 volume data", policy)).unwrap();
+        reconcile(&mut draft, &mut ReconcileCache::default());
+        let kept = draft
+            .state()
+            .tasks
+            .values()
+            .filter(|it| it.desired == DesiredState::Running);
+        assert_eq!(
+            Vec::from_iter(kept.map(|it| (it.status.state, it.autonomy))),
+            [(TaskState::Running, expected)]
+        );
+    }
 }
 
 fn policies() -> impl Strategy<Value = Option<NodeLossPolicy>> {
