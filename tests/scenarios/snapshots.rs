@@ -216,9 +216,10 @@ fn the_passphrase_brings_a_cluster_back_on_an_empty_host() {
     drop(lost);
     let cluster = Cluster::nodes(1);
     let host = cluster.host(0);
-    host.wharfie(&format!("image load -i {images}")).succeeds();
     let (repository, passphrase) = (storage.path("repository"), storage.path("passphrase"));
-    host.wharfie(&format!("cluster restore --repository {repository} --passphrase-file {passphrase} --at {at} --without-workers --advertise-addr 10.77.0.1")).succeeds().never_says("no node has");
+    host.wharfie(&format!("cluster restore --repository {repository} --passphrase-file {passphrase} --at {at} --without-workers --advertise-addr 10.77.0.1")).succeeds();
+    wait_for(host, "-p app why db", "no node has busybox");
+    host.wharfie(&format!("image load -i {images}")).succeeds();
     wait_for(host, WORD, "saved");
     host.wharfie("-p app down -v").succeeds();
 }
@@ -446,4 +447,46 @@ fn an_image_without_a_registry_survives_its_host() {
     cluster.power_off(1);
     wait_for(cluster.host(0), WORD, "saved");
     cluster.host(0).wharfie("-p app down -v").succeeds();
+}
+
+#[test]
+fn the_advice_for_a_lost_bind_mount_brings_its_service_back() {
+    let (storage, mut cluster) = (Storage::new(), Cluster::of(1, 1));
+    let (host, files) = (cluster.host(0), storage.path("files"));
+    let bind = format!(
+        "{{type: bind, source: {files}, target: /data, x-wharfie: {{backup: {{every: 1h}}}}}}"
+    );
+    let file = FILE.replace("'data:/data'", &bind);
+    storage.set_repository(host).succeeds();
+    host.wharfie("node update --availability drain node0")
+        .succeeds();
+    host.compose("app", &file, "up -d").succeeds();
+    host.wharfie("node update --availability active node0")
+        .succeeds();
+    save(host);
+    cluster.power_off(1);
+
+    let host = cluster.host(0);
+    let name = host.wharfie("volume ls -q -f name=app_files").stdout;
+    let restore = format!("volume restore --at latest --into copy {}", name.trim());
+    wait_for(host, "-p app why db", &restore);
+    host.wharfie("volume restore --at latest --fence app_log")
+        .fails_with(1)
+        .says(&restore);
+    host.wharfie(&restore).succeeds();
+    fs::copy(
+        host.path("data/volumes/copy/_data/word"),
+        storage.path("files/word"),
+    )
+    .unwrap();
+    for step in [
+        "node fence node1",
+        "node rm --force node1",
+        &format!("volume adopt {files} node0"),
+        "volume restore --at latest app_log",
+    ] {
+        host.wharfie(step).succeeds();
+    }
+    wait_for(host, WORD, "saved");
+    host.wharfie("-p app down -v").succeeds();
 }

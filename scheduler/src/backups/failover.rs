@@ -139,7 +139,7 @@ pub fn target(
             volumes.join(" and "),
             reasons.join("; ")
         ),
-        remedy: "Add a suitable node, or change the service and run `wharfie up`.".into(),
+        remedy: "Add a suitable node, or change the service and run `wharfie up`. To give up data that has no snapshot, remove its node with `wharfie node rm --force`.".into(),
     })
 }
 
@@ -252,6 +252,16 @@ pub(crate) fn awaited(state: &State, task: &Task) -> Option<String> {
     if held.is_empty() {
         return fencing::awaited(state, task);
     }
+    let own = state
+        .volumes
+        .keys()
+        .filter(|name| data::bind_backups::writes(state, task, name));
+    if let Some(steps) = manual_steps(state, own) {
+        let node = state.nodes.get(task.node.as_ref()?)?.name();
+        return Some(format!(
+            "for node {node} to return: it is down, and has its data. {steps}"
+        ));
+    }
     let volume = held.iter().find_map(|data| match data {
         Data::Volume { name } => state
             .volumes
@@ -283,6 +293,21 @@ pub(crate) fn awaited(state: &State, task: &Task) -> Option<String> {
                 None => format!("for volume {name} to be restored from its latest snapshot"),
             },
         )
+    })
+}
+
+/// Explains how to replace a lost host, if one of its volumes stands for a bind mount. Only the user may overwrite a host directory.
+pub fn manual_steps<'a>(
+    state: &State,
+    mut volumes: impl Iterator<Item = &'a String>,
+) -> Option<String> {
+    volumes.find_map(|name| {
+        let volume = state.volumes.get(name)?;
+        let (path, node) = (volume.spec.bind_source()?, home(state, volume)?.name());
+        Some(format!(
+            "If the host is lost, run `wharfie volume restore --at latest --into copy {name}`, and copy the files to {path} on another node. \
+             Then run `wharfie node fence {node}`, `wharfie node rm --force {node}` and `wharfie volume adopt {path} NODE`, and restore any named volumes"
+        ))
     })
 }
 

@@ -105,6 +105,8 @@ fn apply(status: &mut BackupStatus, event: &BackupEvent, now: Timestamp) {
     let step = match event {
         BackupEvent::Taken(snapshot) => {
             status.latest = Some(snapshot.clone());
+            // The volume is available again, so that error is about an outage that has ended.
+            status.errors.remove(&BackupStep::Restore);
             BackupStep::Snapshot
         }
         BackupEvent::Verified(id) => {

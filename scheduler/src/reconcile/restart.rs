@@ -373,13 +373,17 @@ fn retries_creation(state: &State, service: &Service, task: &Task) -> bool {
         (state.nodes.values())
             .any(|node| node.status == NodeStatus::Ready && node.status_since > task.created_at)
     };
+    // A backup has no images, so they may be loaded after the restore.
+    let is_restored = state
+        .restored_at
+        .is_some_and(|at| service.rollout.started_at < at);
     task.status.state == TaskState::Rejected
         && !service.is_standalone()
         && !service.is_job()
         && !(state.container_tasks(&task.container)).any(|run| run.status.was_prepared())
         && !slot::is_unprepared_successor(state, task)
         && (task.waits_for == WaitsFor::UnfailedDependencies
-            || has_node_returned() && !slot::is_one_shot(state, service))
+            || (is_restored || has_node_returned()) && !slot::is_one_shot(state, service))
 }
 
 /// Returns whether the slot has no other container that this one must not start alongside.

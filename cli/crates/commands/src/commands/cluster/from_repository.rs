@@ -147,9 +147,10 @@ impl Args {
             .iter()
             .any(|it| matches!(it, Data::HostPath { .. }))
         {
-            output::note(
-                "Bind mounts are not restored. If `wharfie volume snapshots` lists one, get its files with `wharfie volume restore --at latest --into NAME`.",
-            );
+            output::note(format!(
+                "Bind mounts are not restored. If `wharfie volume snapshots` lists one, get its files with `wharfie volume restore --at {} --into NAME`.",
+                self.at.as_deref().unwrap_or("latest")
+            ));
         }
         let Some(error) = failure else {
             return Ok(());

@@ -44,14 +44,16 @@ pub(super) async fn run(context: &Context, to: Option<u64>, yes: bool) -> Comman
     let before = converge::status(&client, &names.name).await?;
     check_orphans(&client, &names, &before, &request).await?;
     snapshots::confirm(&client, &plan.volumes, yes)?;
+    let changes = deploy::plan_action(&client, &names.name, "rollback", &request).await?;
     if client.is_dry_run() {
-        return change_versions(context, "rollback", "Rolling back", request).await;
+        // An empty plan says that there is nothing to do, but the volumes are restored anyway.
+        if changes.has_changes() {
+            crate::plan::print(&changes);
+        }
+        return Ok(ExitCode::SUCCESS);
     }
     // Once the services are stopped, the node would warn that it does not start them.
-    for warning in deploy::plan_action(&client, &names.name, "rollback", &request)
-        .await?
-        .warnings
-    {
+    for warning in changes.warnings {
         output::note(format!("warning: {warning}"));
     }
     let active = Vec::from_iter(

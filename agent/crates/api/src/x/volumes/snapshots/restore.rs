@@ -208,6 +208,12 @@ fn place(
         return Ok((node.clone(), true));
     }
     let group = failover::group(state, name);
+    if let Some(steps) = failover::manual_steps(state, group.iter()) {
+        return Err(refusal(
+            format!("the containers of volume {name} also need a bind mount, whose node is down"),
+            &format!("{steps}."),
+        ));
+    }
     let is_on_node = |name: &String| state.volumes.get(name).is_some_and(|it| it.node.is_some());
     if let Some(other) = group.iter().find(|it| !all.contains(it) && is_on_node(it)) {
         let hint = "Restore both together. If it has no snapshot, remove its node with `wharfie node rm --force`, and run `wharfie volume discard`.";
