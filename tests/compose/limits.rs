@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use super::{bare, wharfie};
 
-/// Memory limit for rejecting a file.
-const MOST_BYTES: u64 = 256 << 20;
+/// Memory limit for rejecting a file. It does not count the program's code, which is large in a debug build.
+const MOST_BYTES: u64 = 128 << 20;
 
 /// Prefix that marks a file's text as a symlink target.
 const LINK: &str = "-> ";
@@ -35,7 +35,7 @@ fn refused(files: &[(&str, String)]) -> String {
     }
     let mut command = bare(Path::new("/bin/sh"), place.path());
     let limited = format!(
-        "ulimit -v {}; ulimit -t {MOST_SECONDS}; exec \"$0\" -p bomb config -q",
+        "ulimit -d {}; ulimit -t {MOST_SECONDS}; exec \"$0\" -p bomb config -q",
         MOST_BYTES / 1024
     );
     let mut child = command
