@@ -84,7 +84,8 @@ async fn check_image(directory: &Path, image: &Image) {
     let store = open(directory).await;
     let id = image.id.to_string();
     assert_eq!(store.resolve(&id).unwrap().config, image.config);
-    assert!(store.layers(image).iter().all(|layer| layer.is_dir()));
+    let (layers, _guard) = store.open_layers(&image.config.diff_ids).await.unwrap();
+    assert!(layers.iter().all(|layer| layer.is_dir()));
     for tag in &image.tags {
         assert_eq!(store.resolve(&tag.to_string()).unwrap().id, image.id);
     }

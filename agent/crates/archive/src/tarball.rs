@@ -161,6 +161,16 @@ impl<R: Read> Tarball<R> {
         &self.reader
     }
 
+    /// Returns the underlying stream, from which the caller must not read.
+    pub fn get_mut(&mut self) -> &mut R {
+        &mut self.reader
+    }
+
+    /// Returns whether the current entry is stored without its holes.
+    pub fn is_sparse(&self) -> bool {
+        self.sparse.is_some()
+    }
+
     /// Writes the current entry's content to an empty file, preserving holes. Like `io::copy`, but
     /// with fewer and larger writes. Returns the length of the file.
     pub fn copy_content(&mut self, to: &mut File) -> io::Result<u64> {

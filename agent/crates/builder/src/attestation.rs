@@ -39,7 +39,7 @@ impl Builder {
         let created = image.config.created.clone();
         let created = created.unwrap_or_else(|| time_format::rfc3339(wall_time()));
         if options.sbom {
-            let layers = self.images.layers(image);
+            let (layers, _guard) = self.images.open_layers(&image.config.diff_ids).await?;
             let found = with_layers(layers, sbom::read).await??;
             let name = build.request.tags.first().cloned().unwrap_or_default();
             attestations.push(Attestation {

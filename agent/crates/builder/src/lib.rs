@@ -432,6 +432,23 @@ impl Builder {
                     .iter()
                     .max_by_key(|image| platform.suitability(&image.config.platform))
             });
+        let known = match known {
+            None if built.is_none() && policy == PullPolicy::Missing => {
+                let pulled = self
+                    .puller
+                    .peer_images()
+                    .pull_built(&wanted.reference, &platform)
+                    .await;
+                pulled
+                    .map_err(|error| {
+                        failed(ImageError::Interrupted {
+                            reason: error.to_string(),
+                        })
+                    })?
+                    .filter(|image| suits(image))
+            }
+            known => known,
+        };
         let image = match (built, known) {
             // The node's policy has checked the bases of that build.
             (Some(image), _) => image.clone(),

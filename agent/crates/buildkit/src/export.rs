@@ -57,7 +57,13 @@ pub async fn send_outputs(
                 for image in images {
                     let (reader, writer) = tokio::io::duplex(BUFFER_BYTES);
                     let writer = SyncIoBridge::new(writer);
-                    let packing = pack_files(buildkit.backend.images.layers(image), writer);
+                    let (layers, _guard) = buildkit
+                        .backend
+                        .images
+                        .open_layers(&image.config.diff_ids)
+                        .await
+                        .map_err(failed)?;
+                    let packing = pack_files(layers, writer);
                     let packing = async {
                         packing
                             .await
@@ -71,7 +77,12 @@ pub async fn send_outputs(
                     // In a multi-platform build, each platform gets its own directory.
                     let platform = image.config.platform.short().to_string().replace('/', "_");
                     let directory = (images.len() > 1).then_some(platform);
-                    let layers = buildkit.backend.images.layers(image);
+                    let (layers, _guard) = buildkit
+                        .backend
+                        .images
+                        .open_layers(&image.config.diff_ids)
+                        .await
+                        .map_err(failed)?;
                     let metadata = [(OUTPUT, number.as_str())];
                     let stream = channel.stream(SEND, &metadata)?;
                     send_files(stream, layers, directory).await?;

@@ -17,10 +17,10 @@
 //! knows it. The user is warned in that case, because a worker could inject its own program into
 //! every service. A *digest* is accepted only with the manifests that prove it.
 //!
-//! A worker may pull only the images of its own tasks, and of tasks that are about to move to it. A
+//! A worker may pull only the images of its own tasks, and of tasks that are about to be placed on it. A
 //! manager may pull any image. A node serves
 //! a few blobs at a time and responds "busy" to other nodes, which then pull from the nodes that
-//! were served first.
+//! were served first. Nodes that want the same layer at the same time [`relay`] it to each other.
 //!
 //! A node can act as a [`registry`] for other engines. Images that they push reach the other nodes
 //! in the same way.
@@ -51,9 +51,11 @@
 pub mod follow;
 pub mod image_policy;
 mod locate;
+mod needed;
 mod peer_pull;
 pub mod puller;
 pub mod registry;
+mod relay;
 mod serve;
 mod standby;
 
@@ -86,6 +88,7 @@ pub struct PeerImages {
     /// The replicated state, on a manager.
     states: OnceLock<watch::Receiver<Arc<State>>>,
     uploads: Arc<Semaphore>,
+    chains: Mutex<relay::Chains>,
     /// The name of the cluster's own registry.
     registry: Option<String>,
     /// The pulls that a manager has allowed, and when.
@@ -135,6 +138,7 @@ impl PeerImages {
             states: OnceLock::new(),
             uploads: Arc::new(Semaphore::new(MAX_CONCURRENT_UPLOADS)),
             grants: Mutex::default(),
+            chains: Mutex::default(),
         })
     }
 
@@ -176,6 +180,11 @@ impl PeerImages {
                 locate::ACCESS_PATH,
                 RequiredRole::Member,
                 handler(self, locate::serve_access),
+            )
+            .route(
+                needed::PATH,
+                RequiredRole::Member,
+                handler(self, needed::serve),
             )
     }
 

@@ -278,7 +278,7 @@ impl PeerImages {
 
     /// Returns the response of the first manager that responds, or the error from the last one
     /// tried.
-    async fn ask_managers<T: serde::de::DeserializeOwned>(
+    pub(super) async fn ask_managers<T: serde::de::DeserializeOwned>(
         &self,
         path: &str,
         request: &impl Serialize,
@@ -347,7 +347,10 @@ pub(super) async fn serve_access(
         return not_a_manager();
     };
     match peer::read_json::<PullGrant>(request.into_body()).await {
-        Ok(grant) => peer::answer(&may_pull_soon(states.clone(), &grant.node, &grant.image).await),
+        Ok(grant) => peer::answer(
+            &(peer_images.has_grant(&grant)
+                || may_pull_soon(states.clone(), &grant.node, &grant.image).await),
+        ),
         Err(error) => error.refusal(),
     }
 }

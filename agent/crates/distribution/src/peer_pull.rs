@@ -11,14 +11,16 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::future::{BoxFuture, FutureExt as _};
+use hyper::body::Incoming;
 use hyper::header::{HeaderValue, RANGE};
-use hyper::{Request, StatusCode};
+use hyper::{Request, Response, StatusCode};
 use tokio::time::Instant;
 use wharfie_cluster::peer::{PeerAddress, Peers};
 use wharfie_image::{
-    BlobError, BlobStream, Digest, Image, ImageError, ImageId, ImageProviders, PeerManifest,
-    PeerPullError, PeerSources, Platform, Progress, Reference, RemoteImage,
+    BlobError, BlobStream, DeltaRequest, Digest, Image, ImageError, ImageId, ImageProviders,
+    PeerManifest, PeerPullError, PeerSources, Platform, Progress, Reference, RemoteImage,
 };
+use wharfie_model::id::NodeId;
 use wharfie_model::image::ImagePin;
 use wharfie_sys::body::{Body, collect};
 
@@ -48,6 +50,8 @@ struct Sources {
 struct BlobClient {
     peers: Peers,
     image: ImageId,
+    /// All nodes that might relay a delta.
+    relays: Vec<PeerAddress>,
     nodes: Vec<PeerAddress>,
 }
 
@@ -69,10 +73,11 @@ impl PeerImages {
         };
         let id: ImageId = pin.id.parse().map_err(|_| not_found())?;
         let busy_deadline = Instant::now() + BUSY_TIMEOUT;
+        let is_new = !self.images.contains(&id);
         let mut attempt = 1;
         loop {
             let providers = self.providers(&pin.id).await?;
-            let sources = self.find_sources(providers, &id).await;
+            let sources = self.find_sources(providers.clone(), &id).await;
             if sources.nodes.is_empty() {
                 return Err(match sources.error {
                     None => not_found(),
@@ -82,6 +87,7 @@ impl PeerImages {
             let client = BlobClient {
                 peers: self.membership.peers().clone(),
                 image: id,
+                relays: providers,
                 nodes: sources.nodes,
             };
             let sources = PeerSources {
@@ -93,6 +99,9 @@ impl PeerImages {
                 .images
                 .pull_from_peers(&id, names, platform, sources, progress);
             match pulled.await {
+                Ok(image) if is_new => {
+                    return Ok(self.images.mark_cached(id).await.map(|()| image)?);
+                }
                 Ok(image) => return Ok(image),
                 Err(ImageError::PeerPull(PeerPullError::Busy))
                     if Instant::now() < busy_deadline => {}
@@ -170,6 +179,48 @@ impl PeerImages {
         match name.tag() {
             Some(_) if !image.tags.contains(name) => self.images.tag(id, name).await,
             _ => Ok(image),
+        }
+    }
+
+    /// Returns a few of the ready nodes that have an image, including this one.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`PeerImageError::NoManager`] if the nodes cannot be listed.
+    pub async fn holders(&self, id: &ImageId) -> Result<Vec<NodeId>, PeerImageError> {
+        let others = self
+            .find_sources(self.providers(&id.to_string()).await?, id)
+            .await
+            .nodes;
+        let own = self
+            .images
+            .contains(id)
+            .then(|| self.membership.node().clone());
+        Ok(others.into_iter().map(|it| it.node).chain(own).collect())
+    }
+
+    /// Pulls the image that another manager has built or loaded under a name, if there is one. The copy gets
+    /// no name, which would hide the next build.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::pull`].
+    pub async fn pull_built(
+        &self,
+        name: &str,
+        platform: &Platform,
+    ) -> Result<Option<Arc<Image>>, PeerImageError> {
+        let found = self
+            .resolve_on_managers(name)
+            .await
+            .filter(|it| it.pin.digest.is_none());
+        let Some(pin) = found.map(|it| it.pin) else {
+            return Ok(None);
+        };
+        let by_id = pin.id.parse().map_err(ImageError::from)?;
+        match self.pull(&pin, &by_id, platform, &Progress::new()).await {
+            Err(PeerImageError::Image(ImageError::Platform { .. })) => Ok(None),
+            pulled => pulled.map(Some),
         }
     }
 
@@ -254,6 +305,77 @@ fn get(path: String) -> Request<Body> {
     request
 }
 
+impl BlobClient {
+    fn node(&self, provider: usize) -> Result<&PeerAddress, BlobError> {
+        self.nodes
+            .get(provider)
+            .ok_or_else(|| BlobError::Failed("there is no such node".to_owned()))
+    }
+
+    /// Returns a response with content, or a redirection.
+    async fn request(
+        &self,
+        node: &PeerAddress,
+        blob: Digest,
+        query: &str,
+        offset: u64,
+    ) -> Result<Response<Incoming>, BlobError> {
+        let mut request = get(format!(
+            "{}{}/{}{query}",
+            serve::BLOBS_PATH,
+            self.image.hex(),
+            blob.hex()
+        ));
+        if offset > 0
+            && let Ok(range) = HeaderValue::try_from(format!("bytes={offset}-"))
+        {
+            request.headers_mut().insert(RANGE, range);
+        }
+        let response = self
+            .peers
+            .request_within(node, request, RESPONSE_TIMEOUT)
+            .await
+            .map_err(|error| BlobError::Failed(error.to_string()))?;
+        match response.status() {
+            StatusCode::OK | StatusCode::TEMPORARY_REDIRECT => Ok(response),
+            StatusCode::SERVICE_UNAVAILABLE => Err(BlobError::Busy),
+            status => Err(BlobError::Failed(format!(
+                "{} answered {status}",
+                node.address
+            ))),
+        }
+    }
+
+    async fn request_delta(
+        &self,
+        provider: usize,
+        delta: DeltaRequest,
+    ) -> Result<Response<Incoming>, BlobError> {
+        let (source, layer) = (self.node(provider)?, delta.layer);
+        let query = delta.bases.iter().fold("?delta".to_owned(), |query, base| {
+            format!("{query}&base={base}")
+        });
+        if delta.may_relay {
+            let response = self
+                .request(source, layer, &format!("{query}&chain"), delta.offset)
+                .await?;
+            let Some(id) = response.headers().get(serve::RELAY_HEADER) else {
+                return Ok(response);
+            };
+            if let Some(relay) = self.relays.iter().find(|it| id == it.node.as_str())
+                && let Ok(response) = self.request(relay, layer, "?relay", 0).await
+            {
+                return Ok(response);
+            }
+        }
+        self.request(source, layer, &query, delta.offset).await
+    }
+}
+
+fn content(response: Response<Incoming>) -> BlobStream {
+    Body::new(response.into_body()).into_data_stream().boxed()
+}
+
 impl ImageProviders for BlobClient {
     fn open_blob(
         &self,
@@ -262,29 +384,20 @@ impl ImageProviders for BlobClient {
         offset: u64,
     ) -> BoxFuture<'_, Result<BlobStream, BlobError>> {
         async move {
-            let Some(node) = self.nodes.get(provider) else {
-                return Err(BlobError::Failed("there is no such node".to_owned()));
-            };
-            let path = format!("{}{}/{}", serve::BLOBS_PATH, self.image.hex(), blob.hex());
-            let mut request = get(path);
-            if offset > 0
-                && let Ok(range) = HeaderValue::try_from(format!("bytes={offset}-"))
-            {
-                request.headers_mut().insert(RANGE, range);
-            }
-            let response = (self.peers)
-                .request_within(node, request, RESPONSE_TIMEOUT)
+            self.request(self.node(provider)?, blob, "", offset)
                 .await
-                .map_err(|error| BlobError::Failed(error.to_string()))?;
-            match response.status() {
-                StatusCode::OK => Ok(Body::new(response.into_body()).into_data_stream().boxed()),
-                StatusCode::SERVICE_UNAVAILABLE => Err(BlobError::Busy),
-                status => {
-                    let reason = format!("{} answered {status}", node.address);
-                    Err(BlobError::Failed(reason))
-                }
-            }
+                .map(content)
         }
         .boxed()
+    }
+
+    fn open_delta(
+        &self,
+        provider: usize,
+        request: DeltaRequest,
+    ) -> BoxFuture<'_, Result<BlobStream, BlobError>> {
+        self.request_delta(provider, request)
+            .map(|response| response.map(content))
+            .boxed()
     }
 }

@@ -272,11 +272,16 @@ impl Puller {
                 .await;
         }
         let reference = by_digest.unwrap_or(&name);
-        let image = self.images.pull(reference, options, &progress).await?;
-        match (by_digest, name.tag()) {
-            (Some(by_digest), Some(_)) => self.images.tag(&by_digest.canonical(), &name).await,
-            _ => Ok(image),
+        let (present, collectable) = (self.images.list(), self.images.collectable());
+        let mut image = self.images.pull(reference, options, &progress).await?;
+        if let (Some(by_digest), Some(_)) = (by_digest, name.tag()) {
+            image = self.images.tag(&by_digest.canonical(), &name).await?;
         }
+        let is_in = |list: &[Arc<Image>]| list.iter().any(|it| it.id == image.id);
+        if !is_in(&present) || is_in(&collectable) {
+            self.images.mark_cached(image.id).await?;
+        }
+        Ok(image)
     }
 
     async fn options(

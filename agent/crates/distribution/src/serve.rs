@@ -3,6 +3,9 @@
 //! ```text
 //! GET /peer/blobs/IMAGE          the manifest of an image, as this node has it
 //! GET /peer/blobs/IMAGE/BLOB     one of its blobs; `range: bytes=N-` resumes at byte N
+//! GET /peer/blobs/IMAGE/LAYER?delta[&base=LAYER…][&chain]
+//!                                a layer as a delta; with `chain`, 307 may name the node to follow
+//! GET /peer/blobs/IMAGE/LAYER?relay    the delta that this node is receiving
 //! ```
 //!
 //! Digests are written as their 64 hex digits. 404: this node does not have the image or the blob.
@@ -17,12 +20,15 @@ use hyper::{Method, Request, Response, StatusCode};
 use tokio::io::AsyncSeekExt as _;
 use tokio_util::io::ReaderStream;
 use wharfie_cluster::peer::{Caller, refuse};
-use wharfie_image::Digest;
+use wharfie_image::{Digest, MAX_DELTA_BASES};
 use wharfie_sys::body::Body;
 
 use super::PeerImages;
+use crate::relay::Turn;
 
 pub(super) const BLOBS_PATH: &str = "/peer/blobs/";
+/// The header with the ID of the node that relays a delta.
+pub(super) const RELAY_HEADER: &str = "wharfie-relay";
 /// Number of bytes read and sent at a time.
 const CHUNK_BYTES: usize = 128 << 10;
 
@@ -39,18 +45,30 @@ pub(super) async fn serve_blob(
 
 type HttpError = (StatusCode, &'static str);
 
+const NOT_FOUND: HttpError = (StatusCode::NOT_FOUND, "this node does not have it");
+const BUSY: HttpError = (
+    StatusCode::SERVICE_UNAVAILABLE,
+    "too many uploads are in progress",
+);
+const INVALID_RANGE: HttpError = (StatusCode::BAD_REQUEST, "invalid range");
+
 async fn respond(
     peer_images: &PeerImages,
     caller: &Caller,
     request: &Request<Incoming>,
 ) -> Result<Response<Body>, HttpError> {
-    const NOT_FOUND: HttpError = (StatusCode::NOT_FOUND, "this node does not have it");
     if request.method() != Method::GET {
         return Err((StatusCode::METHOD_NOT_ALLOWED, "blobs are read-only"));
     }
     let (image, blob) = parse_path(request.uri().path()).ok_or(NOT_FOUND)?;
     let images = &peer_images.images;
-    if !images.contains(&image) {
+    let relayed = match blob {
+        Some(layer) if has_option(request, "relay") => {
+            Some(images.relay_delta(image, layer).ok_or(NOT_FOUND)?)
+        }
+        _ => None,
+    };
+    if relayed.is_none() && !images.contains(&image) {
         return Err(NOT_FOUND);
     }
     if !peer_images.allows(caller, &image.to_string()).await {
@@ -61,17 +79,22 @@ async fn respond(
         let manifest = images.peer_manifest(&image).await.ok_or(NOT_FOUND)?;
         return Ok(Response::new(Body::from(manifest)));
     };
+    if let Some(delta) = relayed {
+        return Ok(Response::new(Body::from_stream(delta)));
+    }
+    if has_option(request, "delta") {
+        return send_delta(peer_images, caller, request, image, blob).await;
+    }
     let path = images.blob_path(&image, &blob).await.ok_or(NOT_FOUND)?;
-    let Ok(permit) = peer_images.uploads.clone().try_acquire_owned() else {
-        let reason = "too many uploads are in progress";
-        return Err((StatusCode::SERVICE_UNAVAILABLE, reason));
-    };
+    // A config is small, and a node needs it before it can join a chain.
+    let permit = (blob != image).then(|| peer_images.uploads.clone().try_acquire_owned());
+    let permit = permit.transpose().map_err(|_| BUSY)?;
     let unreadable = |error: std::io::Error| {
         tracing::warn!(path = %path.display(), %error, "cannot read a blob for another node");
         NOT_FOUND
     };
     let mut file = tokio::fs::File::open(&path).await.map_err(unreadable)?;
-    let offset = range_start(request).ok_or((StatusCode::BAD_REQUEST, "invalid range"))?;
+    let offset = range_start(request).ok_or(INVALID_RANGE)?;
     if offset > 0 {
         let sought = file.seek(std::io::SeekFrom::Start(offset)).await;
         sought.map_err(unreadable)?;
@@ -82,6 +105,55 @@ async fn respond(
         chunk
     });
     Ok(Response::new(Body::from_stream(chunks)))
+}
+
+async fn send_delta(
+    peer_images: &PeerImages,
+    caller: &Caller,
+    request: &Request<Incoming>,
+    image: Digest,
+    layer: Digest,
+) -> Result<Response<Body>, HttpError> {
+    let offset = range_start(request).ok_or(INVALID_RANGE)?;
+    let bases = options(request).filter_map(|it| it.strip_prefix("base=")?.parse().ok());
+    let bases: Vec<Digest> = bases.take(MAX_DELTA_BASES).collect();
+    let upload = peer_images
+        .images
+        .open_delta(&image, layer, &bases)
+        .await
+        .map_err(|error| {
+            tracing::warn!(%layer, %error, "cannot read a layer for another node");
+            NOT_FOUND
+        });
+    let upload = upload?.ok_or(NOT_FOUND)?;
+    let delta =
+        (offset == 0 && has_option(request, "chain")).then(|| (image, layer, upload.base()));
+    match peer_images
+        .chains
+        .lock()
+        .join(delta, &caller.node, &peer_images.uploads)
+    {
+        Turn::Busy => Err(BUSY),
+        Turn::After(node) => Response::builder()
+            .status(StatusCode::TEMPORARY_REDIRECT)
+            .header(RELAY_HEADER, node.as_str())
+            .body(Body::empty())
+            .map_err(|_| BUSY),
+        Turn::First(permit) => {
+            let frames = upload.into_stream(offset).inspect(move |_| {
+                let _held = &permit;
+            });
+            Ok(Response::new(Body::from_stream(frames)))
+        }
+    }
+}
+
+fn options(request: &Request<Incoming>) -> std::str::Split<'_, char> {
+    request.uri().query().unwrap_or_default().split('&')
+}
+
+fn has_option(request: &Request<Incoming>, name: &str) -> bool {
+    options(request).any(|it| it == name)
 }
 
 /// Parses the image from a path, and one of its blobs if the path names one.

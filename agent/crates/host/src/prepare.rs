@@ -144,7 +144,8 @@ impl LinuxHost {
         let (drivers, spec, id) = (&self.drivers, &run.task.spec, &run.task.container);
         let _guards = Vec::from_iter(spec.named_volumes().map(|name| drivers.volumes.guard(name)));
         let defaults = Self::image_defaults(image);
-        let layers = drivers.images.layers(image);
+        // The guard also covers mounted images, until the bundle records all layers.
+        let (layers, _guard) = drivers.images.open_layers(&image.config.diff_ids).await?;
         let accounts = UserFiles::from_layers(&layers)?;
         let wanted = spec::effective_user(&defaults, spec);
         let mut user = user::resolve(wanted, &spec.group_add, &accounts)?;

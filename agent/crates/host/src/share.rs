@@ -339,7 +339,11 @@ impl LinuxHost {
         let spec = run.task.spec.of_mounted_image(name);
         let image = puller.ensure(ImageRequest::of(&spec, None)).await;
         let image = image.map_err(|source| error(ErrorChain(&source).to_string()))?;
-        let layers = self.drivers.images.layers(&image);
+        let (layers, _guard) = self
+            .drivers
+            .images
+            .open_layers(&image.config.diff_ids)
+            .await?;
         let path = Path::new(subpath.unwrap_or_default());
         let is_inside =
             |part: Component<'_>| matches!(part, Component::Normal(_) | Component::CurDir);

@@ -7,11 +7,14 @@
 //!
 //! File names of an archive are keys of a map, never paths of this host.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Read;
+use std::fs::File;
+use std::io::{self, BufReader, Read};
 use std::sync::Arc;
 
 use serde::Deserialize;
+use tempfile::TempPath;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::io::SyncIoBridge;
 use wharfie_archive::decompress::{as_layer, decompress};
@@ -27,7 +30,7 @@ use super::manifest::{
     self, Descriptor, Document, MAX_CONFIG_BYTES, MAX_MANIFEST_BYTES, Manifest, oci_manifest,
 };
 use super::progress::ProgressEvent;
-use super::store::{ContentStore, verify_size};
+use super::store::{ContentStore, failed, verify_size};
 use super::{
     Digest, Image, ImageError, Images, ImportOptions, LayerState, LoadedImage, Platform, Progress,
     Reference,
@@ -46,6 +49,8 @@ use platforms::ArchivedIndex;
 use spool::{SpooledFile, Use};
 
 const MAX_FILES: usize = 20_000;
+/// Followed by a diff ID: the name of each frame of that layer's [delta](crate::delta).
+const DELTA_PREFIX: &str = "deltas/";
 
 /// The files of an archive, by name.
 #[derive(Default)]
@@ -53,6 +58,8 @@ struct ArchiveFiles {
     files: BTreeMap<String, Arc<SpooledFile>>,
     /// Maps each link to its target. Old archives have a link for each repeated layer.
     links: BTreeMap<String, String>,
+    /// The deltas that another node has sent, by diff ID.
+    deltas: BTreeMap<Digest, TempPath>,
 }
 
 /// An image in an archive whose layers are not unpacked yet.
@@ -91,11 +98,19 @@ impl Images {
     ) -> Result<Vec<LoadedImage>, ImageError> {
         let _no_gc = self.gc_lock.read().await;
         let (store, bridge, limits) = (self.store.clone(), SyncIoBridge::new(tar), self.limits);
-        let archived = blocking::<_, ImageError>(move || {
+        let (archived, layers) = blocking::<_, ImageError>(move || {
             let files = ArchiveFiles::spool(bridge, &store, limits)?;
-            files.content_of(&store)
+            Ok((
+                files.content_of(&store)?,
+                files.unpack_deltas(&store, limits)?,
+            ))
         })
         .await?;
+        for record in layers {
+            if !self.has_layer(&record.blob.digest) {
+                self.pending_layers().insert(record.blob.digest, record);
+            }
+        }
         let mut loaded = Vec::new();
         for archived in archived {
             let (image, tags) = match archived {
@@ -171,7 +186,7 @@ impl Images {
         let link = self.store.link(&file.path)?;
         if let Some(layer) = file.layer(diff_id) {
             verify_size(&link, blob)?;
-            self.store.keep(link, &blob.digest)?;
+            self.store.keep_layer_blob(link, &blob.digest)?;
             self.pending_layers()
                 .insert(*diff_id, LayerRecord::new(blob.clone(), layer.clone()));
             progress.layer(&diff_id.short(), LayerState::Complete);
@@ -252,9 +267,16 @@ impl ArchiveFiles {
         {
             let name = normalize(&String::from_utf8_lossy(&name));
             match kind {
+                TarKind::File { .. }
+                    if let Some(Ok(layer)) = name.strip_prefix(DELTA_PREFIX).map(str::parse) =>
+                {
+                    files.append_frame(layer, &mut archive, store)?
+                }
                 TarKind::File { .. } => {
                     let intended = match digest_of(&name) {
-                        Some(blob) if store.blob_path(&blob).exists() => Use::Content,
+                        Some(blob) if store.blob_path(&blob).exists() || store.has_layer(&blob) => {
+                            Use::Content
+                        }
                         _ => Use::PerhapsLayer(limits),
                     };
                     let file = SpooledFile::read(&mut archive, store, intended)?;
@@ -276,13 +298,44 @@ impl ArchiveFiles {
                 | TarKind::CharDevice { .. }
                 | TarKind::BlockDevice { .. } => {}
             }
-            if files.files.len() + files.links.len() > MAX_FILES {
+            if files.files.len() + files.links.len() + files.deltas.len() > MAX_FILES {
                 return Err(ArchiveError::TooManyFiles { limit: MAX_FILES }.into());
             }
         }
         // The checksum of a compressed archive is at its end.
         archive.drain().map_err(ArchiveError::from)?;
         Ok(files)
+    }
+
+    fn append_frame(
+        &mut self,
+        layer: Digest,
+        frame: &mut impl Read,
+        store: &ContentStore,
+    ) -> Result<(), ImageError> {
+        let path = match self.deltas.entry(layer) {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => entry.insert(store.temporary()?.into_temp_path()),
+        };
+        let copied = File::options()
+            .append(true)
+            .open(&*path)
+            .and_then(|mut file| io::copy(frame, &mut file));
+        copied.map_err(|error| failed("copy a delta to", path, error))?;
+        Ok(())
+    }
+
+    fn unpack_deltas(
+        &self,
+        store: &ContentStore,
+        limits: LayerLimits,
+    ) -> Result<Vec<LayerRecord>, ImageError> {
+        let unpack = |(layer, path): (&Digest, &TempPath)| {
+            let delta = BufReader::new(File::open(path).map_err(ArchiveError::Read)?);
+            // Whoever may load images may also save any of them.
+            Ok(store.unpack_delta(delta, layer, |_| true, limits)?)
+        };
+        self.deltas.iter().map(unpack).collect()
     }
 
     fn content_of(&self, store: &ContentStore) -> Result<Vec<Archived>, ImageError> {

@@ -15,7 +15,7 @@ use super::config::check_layer_count;
 use super::digest::{BackgroundHash, Hashing};
 use super::error::store::StoreError;
 use super::layer::pack::{pack, pack_new};
-use super::manifest::{Descriptor, PLAIN_LAYER, manifest_type, oci_manifest};
+use super::manifest::{Descriptor, manifest_type, oci_manifest};
 use super::metadata::{LayerRecord, LayerRecords, MetadataStore, StepRecord};
 use super::pull::now;
 use super::store::failed;
@@ -38,7 +38,7 @@ pub struct CachedStep {
 }
 
 impl Images {
-    /// Keeps new layers from garbage collection for as long as the guard lives.
+    /// Keeps new layers from garbage collection, and all layers from deduplication, for as long as the guard lives.
     pub async fn keep_layers(&self) -> tokio::sync::RwLockReadGuard<'_, ()> {
         self.gc_lock.read().await
     }
@@ -192,18 +192,8 @@ impl Images {
             let hashed = packed.and_then(|(hash, packed)| Ok((hash.finish()?, packed)));
             let ((digest, bytes), packed) = hashed.map_err(StoreError::NewLayer)?;
             store.mark_upgraded()?;
-            let path = store.layer_path(&digest);
-            match std::fs::rename(&directory, &path) {
-                // The same files exist already.
-                Err(_) if path.is_dir() => {}
-                Err(error) => return Err(failed("create", &path, error).into()),
-                Ok(()) => {}
-            }
-            let blob = Descriptor {
-                media_type: PLAIN_LAYER.to_owned(),
-                digest,
-                size: bytes,
-            };
+            store.place_layer(directory.as_ref(), &digest, packed.split.as_ref())?;
+            let blob = Descriptor::plain_layer(digest, bytes);
             let record = LayerRecord {
                 blob,
                 compressed: None,
@@ -272,17 +262,13 @@ impl Images {
                 return Err(ImageError::Unportable { reason });
             }
             let (digest, bytes, file) = file.finish();
-            store.keep(file.into_temp_path(), &digest)?;
-            let path = store.blob_path(&digest);
+            let path = file.into_temp_path();
             let reader =
                 std::fs::File::open(&path).map_err(|error| failed("read", &path, error))?;
             let never_cancelled = std::sync::atomic::AtomicBool::new(false);
             let unpacked = store.unpack(reader, &digest, None, limits, &never_cancelled)?;
-            let blob = Descriptor {
-                media_type: PLAIN_LAYER.to_owned(),
-                digest,
-                size: bytes,
-            };
+            store.keep_layer_blob(path, &digest)?;
+            let blob = Descriptor::plain_layer(digest, bytes);
             Ok((unpacked.diff_id, LayerRecord::new(blob, unpacked)))
         })
         .await?;

@@ -28,6 +28,7 @@ use wharfie_archive::decompress::{Format, layer_content, read_ahead};
 use wharfie_archive::tarball::{TarError, TarKind, Tarball};
 
 use super::digest::{Digest, Hashing};
+use super::split::{LayerSplit, Splitter};
 
 pub(super) mod deferred;
 pub(super) mod pack;
@@ -67,6 +68,8 @@ pub struct LayerContent {
     pub size: u64,
     /// Directories that have files in the archive, but no entry of their own: see [`inherit_ownership`].
     pub(crate) implied: Vec<Vec<u8>>,
+    /// `None` if the files cannot reproduce the archive.
+    pub(crate) split: Option<LayerSplit>,
 }
 
 /// A layer that was just unpacked into the store.
@@ -119,11 +122,14 @@ pub fn unpack(
             cancelled,
         };
         let mut tree = Tree::open(into)?;
-        let (size, digest) = match format {
-            Format::Plain => (unpack_entries(limited, &mut tree, limits)?.0, None),
+        let (size, digest, split) = match format {
+            Format::Plain => {
+                let (size, _, split) = unpack_entries(limited, &mut tree, limits)?;
+                (size, None, split)
+            }
             Format::Gzip | Format::Zstd => {
-                let (size, read) = unpack_entries(Hashing::new(limited), &mut tree, limits)?;
-                (size, Some(read.finish().0))
+                let (size, read, split) = unpack_entries(Hashing::new(limited), &mut tree, limits)?;
+                (size, Some(read.finish().0), split)
             }
         };
         let implied = tree.finish()?;
@@ -131,17 +137,18 @@ pub fn unpack(
             digest,
             size,
             implied,
+            split,
         })
     })
 }
 
-/// Unpacks the entries. Returns the total size of all files, and the reader positioned at its end.
+/// Unpacks the entries. Returns the total size of all files, the reader positioned at its end, and the split.
 fn unpack_entries<R: Read>(
     content: R,
     tree: &mut Tree,
     limits: LayerLimits,
-) -> Result<(u64, R), LayerError> {
-    let mut archive = Tarball::new(content);
+) -> Result<(u64, R, Option<LayerSplit>), LayerError> {
+    let mut archive = Tarball::new(Splitter::new(content));
     let (mut count, mut size) = (0, 0_u64);
     while let Some(entry) = archive.next_entry()? {
         count += 1;
@@ -157,10 +164,14 @@ fn unpack_entries<R: Read>(
                 let limit = limits.bytes;
                 return Err(LayerError::TooManyBytes { limit });
             }
+            if let Some(path) = tree::file_path(&entry.name).filter(|_| !archive.is_sparse()) {
+                archive.get_mut().begin_file(path, bytes);
+            }
         }
         tree.add(&entry, &mut archive)?;
     }
-    Ok((size, archive.drain()?))
+    let (content, split) = archive.drain()?.finish().map_err(LayerError::read)?;
+    Ok((size, content, split.filter(|_| !tree.has_replaced)))
 }
 
 impl LayerError {

@@ -14,6 +14,8 @@
 //! | [`artifact`] | pulls OCI artifacts that are not images | |
 //! | [`build_cache`] | build caches in registries and directories | |
 //! | [`peer`] | pulls images from other nodes, over any transport | |
+//! | [`delta`] | encodes a layer against another one | |
+//! | [`dedup`] | lets unused layers share files | |
 //! | [`proof`] | proves that a digest refers to an image | |
 //! | [`index`] | names for multi-platform images | |
 //! | [`hosted`] | the repositories of this node's registry | |
@@ -22,7 +24,7 @@
 //! | [`credentials`] | registry credentials | |
 //! | [`progress`] | pull progress, for progress bars and Docker's JSON lines | |
 //!
-//! No byte is used before its digest was verified. Nothing of an image is executed here, and
+//! No content enters the store before its digest was verified. Nothing of an image is executed here, and
 //! no path of a layer is followed outside the directory that the layer is unpacked to.
 //!
 //! This crate never runs a container, and never depends on another driver.
@@ -48,6 +50,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -60,10 +63,14 @@ use wharfie_sys::tasks::blocking;
 pub mod annotations;
 mod archive;
 pub mod artifact;
+mod assemble;
 mod build_cache;
 mod built;
+mod collect;
 pub mod config;
 pub mod credentials;
+mod dedup;
+mod delta;
 pub mod digest;
 pub mod error;
 pub mod hosted;
@@ -84,7 +91,10 @@ mod recovery;
 pub mod reference;
 mod registry;
 mod removal;
+mod split;
+mod spool;
 mod store;
+mod transfer;
 mod upgrade;
 mod usage;
 
@@ -93,6 +103,7 @@ pub use build_cache::{CacheForm, CachePlace, ImportedCache, Link, Records};
 pub use built::{CachedStep, CachedSteps};
 pub use config::{ExecutionParameters, ImageConfig};
 pub use credentials::Credentials;
+pub use dedup::{ComparedLayers, LayerGuard};
 pub use digest::Digest;
 pub use error::archive::ArchiveError;
 pub use error::peer::PeerPullError;
@@ -107,6 +118,7 @@ pub use manifest::Descriptor;
 pub use manifest::ManifestError;
 pub use manifest::write::OciIndex;
 pub use metadata::LayerRecords;
+pub use peer::DeltaRequest;
 pub use peer::{BlobError, BlobStream, ImageProviders, PeerManifest, PeerSources};
 pub use platform::Platform;
 pub use progress::{LayerState, Progress, ProgressEvent, ProgressReader};
@@ -116,6 +128,7 @@ pub use reference::{Reference, ReferenceError};
 pub use registry::RegistryHosts;
 pub use registry::{ThroughputGuard, client as http_client};
 pub use removal::{ContainerUse, Prune, Pruned, Removal, Removed};
+pub use transfer::{DeltaUpload, MAX_DELTA_BASES};
 
 /// What the targets in `tests/fuzz` call. No other crate should use it.
 #[doc(hidden)]
@@ -148,7 +161,13 @@ pub struct Images {
     /// Held by the single writer of the metadata.
     update_lock: tokio::sync::Mutex<()>,
     /// Held for reading while content is added, and for writing by the garbage collector.
-    gc_lock: tokio::sync::RwLock<()>,
+    gc_lock: Arc<tokio::sync::RwLock<()>>,
+    /// Whether the last garbage collection had to be skipped.
+    is_gc_due: AtomicBool,
+    /// Held for reading by each [`LayerGuard`], and for writing while a layer is deduplicated.
+    dedup_lock: Arc<tokio::sync::RwLock<()>>,
+    /// The deltas that are arriving from other nodes, by image and layer.
+    arriving: Mutex<HashMap<(ImageId, Digest), std::sync::Weak<spool::Spool>>>,
     used: Arc<UsedImages>,
     layer_locks: Mutex<HashMap<Digest, std::sync::Weak<tokio::sync::Mutex<()>>>>,
     pulls: Mutex<Vec<InFlight>>,
@@ -287,7 +306,10 @@ impl Images {
             view: RwLock::new(Arc::new(view)),
             pending_layers: Mutex::default(),
             update_lock: tokio::sync::Mutex::default(),
-            gc_lock: tokio::sync::RwLock::default(),
+            gc_lock: Arc::default(),
+            is_gc_due: AtomicBool::new(false),
+            dedup_lock: Arc::default(),
+            arriving: Mutex::default(),
             used,
             layer_locks: Mutex::default(),
             pulls: Mutex::default(),
@@ -327,11 +349,8 @@ impl Images {
         images
     }
 
-    /// Returns the directories of the unpacked layers, topmost first, as in overlayfs's `lowerdir`.
-    ///
-    /// All are directly in [`Images::layers_root`] and have 26-character names, so that 127 of them
-    /// fit into one mount when given as relative paths.
-    pub fn layers(&self, image: &Image) -> Vec<PathBuf> {
+    #[cfg(test)]
+    fn layers(&self, image: &Image) -> Vec<PathBuf> {
         self.layer_paths(&image.config.diff_ids)
     }
 
@@ -340,7 +359,7 @@ impl Images {
     /// overlayfs accepts each directory only once, and identical layers are common, such as the
     /// empty layers from `WORKDIR`. Only the topmost occurrence is kept, since it covers everything
     /// that the others have.
-    pub fn layer_paths(&self, diff_ids: &[Digest]) -> Vec<PathBuf> {
+    fn layer_paths(&self, diff_ids: &[Digest]) -> Vec<PathBuf> {
         let mut known = BTreeSet::new();
         let layers = diff_ids.iter().rev().filter(|id| known.insert(**id));
         layers.map(|id| self.store.layer_path(id)).collect()
@@ -429,6 +448,7 @@ impl Images {
         self.update(move |metadata| match metadata.images.get_mut(&id) {
             Some(image) => {
                 image.updated = pull::now();
+                image.is_cached = false;
                 match source.name.and_then(|source| metadata.indexes.get(&source)) {
                     Some(index) => metadata.set_index(name, id, index.clone()),
                     None => metadata.set_name(name, id),
@@ -628,7 +648,9 @@ impl Images {
     /// Removes content that neither an image nor a container needs, and returns the freed bytes of blobs.
     /// While an image is being added it does nothing; a later run collects the garbage.
     async fn gc(&self) -> u64 {
-        let Ok(_nothing_is_added) = self.gc_lock.try_write() else {
+        let lock = self.gc_lock.try_write();
+        self.is_gc_due.store(lock.is_err(), Ordering::Relaxed);
+        let Ok(_nothing_is_added) = lock else {
             return 0;
         };
         let _only_writer = self.update_lock.lock().await;

@@ -59,6 +59,14 @@ pub struct Descriptor {
 }
 
 impl Descriptor {
+    pub(crate) fn plain_layer(digest: Digest, size: u64) -> Self {
+        Self {
+            media_type: PLAIN_LAYER.to_owned(),
+            digest,
+            size,
+        }
+    }
+
     /// Replaces Docker's media type of a layer with OCI's, for use in an OCI manifest.
     pub(crate) fn into_oci_layer(mut self) -> Self {
         if let Some(compression) = self.media_type.strip_prefix(DOCKER_LAYER) {

@@ -61,6 +61,9 @@ pub(crate) struct ImageRecord {
     pub(crate) diff_ids: Vec<Digest>,
     /// Seconds since the Unix epoch.
     pub(crate) updated: u64,
+    /// Whether the node has pulled it on its own, and no user has pulled, loaded or tagged it since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_cached: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -365,14 +368,18 @@ impl MetadataStore {
             .sum()
     }
 
-    /// Returns the configs, manifests and layer blobs of all images.
-    pub(crate) fn blobs_in_use(&self) -> BTreeSet<Digest> {
+    /// Returns the configs, manifests and layer blobs of all images, without reproducible layer blobs.
+    pub(crate) fn blobs_in_use(
+        &self,
+        is_reproducible: impl Fn(&Digest) -> bool,
+    ) -> BTreeSet<Digest> {
         let diff_ids = self.layers_in_use();
         let layers = diff_ids
             .iter()
             .filter_map(|diff_id| self.layers.get(diff_id))
             .flat_map(|layer| std::iter::once(&layer.blob).chain(&layer.compressed))
-            .map(|blob| blob.digest);
+            .map(|blob| blob.digest)
+            .filter(|blob| !is_reproducible(blob));
         let configs_and_manifests = self
             .images
             .iter()

@@ -10,9 +10,13 @@
 //! provider. If one fails, the download resumes at the next provider if it has the same blob, and
 //! starts over if it has the layer with a different compression.
 //!
+//! A layer is first requested as a [`delta`]. Its blob is the last resort.
+//!
 //! This module does not know how a node is reached; see [`ImageProviders`].
 
-use std::collections::VecDeque;
+mod delta;
+
+use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Write as _};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -26,7 +30,7 @@ use serde::{Deserialize, Serialize};
 use tempfile::{NamedTempFile, TempPath};
 use thiserror::Error;
 use tokio::time::timeout;
-use wharfie_sys::tasks::blocking;
+use wharfie_sys::tasks::{blocking, spawn_blocking};
 
 use super::config::ImageConfig;
 use super::digest::Hashing;
@@ -65,6 +69,24 @@ pub trait ImageProviders: Send + Sync {
         blob: Digest,
         offset: u64,
     ) -> BoxFuture<'_, Result<BlobStream, BlobError>>;
+
+    /// Reads the frames of a layer's delta.
+    fn open_delta(
+        &self,
+        provider: usize,
+        request: DeltaRequest,
+    ) -> BoxFuture<'_, Result<BlobStream, BlobError>>;
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeltaRequest {
+    pub layer: Digest,
+    /// The receiver's layers that the delta may refer to.
+    pub bases: Vec<Digest>,
+    /// The first byte of the archive that is still missing.
+    pub offset: u64,
+    /// Whether it may come from a node that is still receiving it. The receiver then passes it on too.
+    pub may_relay: bool,
 }
 
 /// The reason a provider did not send a blob.
@@ -81,15 +103,19 @@ pub enum BlobError {
 pub struct PeerManifest {
     manifest: Manifest,
     proof: DigestProof,
+    /// The layers that the node can send as deltas, with the sizes of their archives in bytes.
+    deltas: BTreeMap<Digest, u64>,
 }
 
-/// The JSON of a [`PeerManifest`]: an OCI manifest with one more field.
+/// The JSON of a [`PeerManifest`]: an OCI manifest with more fields.
 #[derive(Serialize, Deserialize)]
 struct Wire {
     #[serde(flatten)]
     manifest: serde_json::Map<String, serde_json::Value>,
     #[serde(default)]
     proof: DigestProof,
+    #[serde(default)]
+    deltas: BTreeMap<Digest, u64>,
 }
 
 /// The nodes that have an image: their manifests and a way to read their blobs, both indexed by
@@ -110,9 +136,13 @@ impl PeerManifest {
     pub fn parse(text: &[u8], id: &ImageId) -> Result<Self, PeerPullError> {
         match Document::parse(text, None)? {
             Document::Image(manifest) if manifest.config.digest == *id => {
-                let Wire { proof, .. } =
+                let Wire { proof, deltas, .. } =
                     serde_json::from_slice(text).map_err(ManifestError::from)?;
-                Ok(Self { manifest, proof })
+                Ok(Self {
+                    manifest,
+                    proof,
+                    deltas,
+                })
             }
             Document::Image(_) | Document::Index(_) => Err(PeerPullError::OtherImage),
         }
@@ -124,7 +154,19 @@ impl Images {
     pub async fn peer_manifest(&self, id: &ImageId) -> Option<Vec<u8>> {
         let manifest = serde_json::from_slice(&self.local_manifest(id)?.to_json()).ok()?;
         let proof = self.digest_proof(id).await;
-        serde_json::to_vec(&Wire { manifest, proof }).ok()
+        let (store, image) = (self.store.clone(), self.image(id).ok()?);
+        let deltas = spawn_blocking(move || {
+            let layers = image.config.diff_ids.iter();
+            layers
+                .filter_map(|layer| Some((*layer, store.read_split(layer).ok()?.size)))
+                .collect()
+        });
+        serde_json::to_vec(&Wire {
+            manifest,
+            proof,
+            deltas: deltas.await.ok()?,
+        })
+        .ok()
     }
 
     /// Returns whether this node has the image.
@@ -134,6 +176,7 @@ impl Images {
 
     /// Returns the file for a blob that is part of an image on this node.
     pub async fn blob_path(&self, id: &ImageId, blob: &Digest) -> Option<PathBuf> {
+        let _no_gc = self.gc_lock.read().await;
         let manifest = self.local_manifest(id)?;
         let mut blobs = manifest.layers.into_iter().chain([manifest.config]);
         let descriptor = blobs.find(|descriptor| descriptor.digest == *blob)?;
@@ -178,6 +221,7 @@ impl Images {
         let _no_gc = self.gc_lock.read().await;
         let pull = PeerPull {
             images: self,
+            id: *id,
             sources,
             progress,
         };
@@ -190,8 +234,9 @@ impl Images {
                 offered: vec![config.platform],
             });
         }
+        let bases = self.delta_bases(names.first(), &config.diff_ids);
         let layers = config.diff_ids.iter().enumerate();
-        try_join_all(layers.map(|(index, diff_id)| pull.layer(index, diff_id))).await?;
+        try_join_all(layers.map(|(index, diff_id)| pull.layer(index, diff_id, &bases))).await?;
         let blobs = (config.diff_ids.iter())
             .filter_map(|diff_id| self.blob_of(diff_id))
             .collect();
@@ -205,6 +250,7 @@ impl Images {
 /// The pull of one image.
 struct PeerPull<'a> {
     images: &'a Images,
+    id: ImageId,
     sources: PeerSources<'a>,
     progress: &'a Progress,
 }
@@ -284,7 +330,12 @@ impl PeerPull<'_> {
         }
     }
 
-    async fn layer(&self, index: usize, diff_id: &Digest) -> Result<(), ImageError> {
+    async fn layer(
+        &self,
+        index: usize,
+        diff_id: &Digest,
+        bases: &[Digest],
+    ) -> Result<(), ImageError> {
         let (images, short_id) = (self.images, diff_id.short());
         // Two images that share a layer may be pulled at the same time.
         let lock = images.layer_lock(diff_id);
@@ -295,6 +346,9 @@ impl PeerPull<'_> {
         }
         self.progress.layer(&short_id, LayerState::Waiting);
         let _permit = images.downloads.acquire().await;
+        if Box::pin(self.try_deltas(*diff_id, bases)).await? {
+            return Ok(());
+        }
         let part = format!("layer {diff_id}");
         let mut queue = ProviderQueue::new(self.sources.manifests.len(), &part);
         let mut partial = None;

@@ -318,7 +318,7 @@ impl Images {
                 },
             };
             let unpacked = store.unpack(reader, &digest, Some(&diff_id), limits, &cancel_flag)?;
-            store.keep(file, &digest)?;
+            store.keep_layer_blob(file, &digest)?;
             Ok(unpacked)
         })
         .await?;
@@ -334,6 +334,7 @@ impl Images {
         self.update(move |metadata| {
             if let Some(record) = metadata.images.get_mut(&id) {
                 record.updated = now();
+                record.is_cached = false;
             }
             Ok(())
         })
@@ -380,6 +381,7 @@ impl Images {
             manifest,
             diff_ids,
             updated: now(),
+            is_cached: false,
         };
         self.update(move |metadata| {
             metadata.layers.extend(known);

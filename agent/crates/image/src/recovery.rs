@@ -48,6 +48,7 @@ pub(super) fn rebuild(
             manifest: *digest,
             diff_ids: config.diff_ids,
             updated: modified(&store.blob_path(digest)),
+            is_cached: false,
         };
         metadata.images.insert(manifest.config.digest, record);
     }

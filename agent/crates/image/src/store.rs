@@ -1,18 +1,22 @@
 //! The content store: blobs, unpacked layers and the metadata of images on disk.
 //!
 //! ```text
-//! blobs/sha256/<hex>   configs, manifests, layers as downloaded
+//! blobs/sha256/<hex>   configs, manifests, compressed layers as downloaded
 //! layers/<26 chars>/   unpacked layers, in the form that overlayfs mounts
+//! splits/<26 chars>    the rest of their archives; see [`split`](super::split)
 //! images.json          the metadata, which determines what exists; see [`durable`]
 //! layers.v2            empty; exists after the [`upgrade`](super::upgrade) of layers from earlier versions
 //! tmp/                 unfinished content; emptied when the store is opened
 //! ```
 //!
-//! Content is written to `tmp`, verified, and renamed to its place. The metadata is written last, after
-//! syncfs(2): a crash loses the newest image, never a part of one. Lost metadata is rebuilt
+//! Content is written to `tmp`, verified, and renamed to its place. The metadata is written last, once the
+//! new content is on disk: a crash loses the newest image, never a part of one. Lost metadata is rebuilt
 //! ([`recovery`](super::recovery)). Only root may enter: layers have set-uid programs (CVE-2021-41091).
 //!
 //! All calls block.
+
+mod archives;
+mod dedup;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, Permissions};
@@ -21,6 +25,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 
+use parking_lot::Mutex;
 use tempfile::{NamedTempFile, TempDir, TempPath};
 use wharfie_sys::{durable, if_exists};
 
@@ -30,6 +35,7 @@ use super::layer::pack::pack;
 use super::layer::{self, LayerContent, LayerError, LayerLimits, UnpackedLayer};
 use super::manifest::Descriptor;
 use super::reference::Reference;
+use super::split::LayerSplit;
 use crate::metadata::MetadataStore;
 
 const UPGRADE_MARKER: &str = "layers.v2";
@@ -43,6 +49,10 @@ pub(crate) struct LayerFiles {
 #[derive(Debug)]
 pub(crate) struct ContentStore {
     root: PathBuf,
+    /// The files and trees that the next commit writes to disk.
+    unsynced: Mutex<Vec<PathBuf>>,
+    /// Held while a layer is rehydrated.
+    rehydration: Mutex<()>,
 }
 
 impl ContentStore {
@@ -50,6 +60,8 @@ impl ContentStore {
     pub(crate) fn open(root: &Path) -> Result<(Self, Option<MetadataStore>), StoreError> {
         let store = Self {
             root: root.to_owned(),
+            unsynced: Mutex::default(),
+            rehydration: Mutex::default(),
         };
         let tmp = store.root.join("tmp");
         if tmp.exists() {
@@ -59,11 +71,12 @@ impl ContentStore {
             store.root.clone(),
             tmp,
             store.layers_root(),
+            store.root.join("splits"),
             store.root.join("blobs/sha256"),
         ] {
             fs::create_dir_all(&directory).map_err(|error| failed("create", &directory, error))?;
         }
-        for directory in ["", "tmp", "layers", "blobs"] {
+        for directory in ["", "tmp", "layers", "splits", "blobs"] {
             let path = store.root.join(directory);
             // Set the mode on every open, because the directory may already have existed with
             // another mode.
@@ -110,8 +123,8 @@ impl ContentStore {
         self.root.join("blobs/sha256").join(digest.hex())
     }
 
-    /// Returns the file for a layer's blob. A locally created layer has none until something needs
-    /// it; its files are then repacked, which produces the same bytes.
+    /// Returns the file for a layer's blob. An uncompressed layer has none until something needs
+    /// it, and the next garbage collection removes it again.
     pub(crate) fn layer_blob(&self, blob: &Descriptor) -> Result<PathBuf, StoreError> {
         let path = self.blob_path(&blob.digest);
         if !path.exists() && self.has_layer(&blob.digest) {
@@ -121,12 +134,19 @@ impl ContentStore {
         Ok(path)
     }
 
-    /// Writes the archive of a locally created layer. The digest of an uncompressed archive is the
+    /// Writes the uncompressed archive of a layer. The digest of an uncompressed archive is the
     /// layer's ID.
     pub(crate) fn pack_layer<W: Write>(&self, blob: &Descriptor, to: W) -> Result<W, StoreError> {
         let files = self.layer_path(&blob.digest);
-        let (archive, _) =
-            pack(&files, Hashing::new(to)).map_err(|error| failed("pack", &files, error))?;
+        let mut archive = Hashing::new(to);
+        let packed = if self.has_split(&blob.digest) {
+            self.open_archive(&blob.digest)
+                .and_then(|mut it| it.write_to(&mut archive))
+        } else {
+            // An earlier release has built it.
+            pack(&files, &mut archive).map(drop)
+        };
+        packed.map_err(|error| failed("pack", &files, error))?;
         let (actual, _, written) = archive.finish();
         if actual != blob.digest {
             return Err(StoreError::Digest {
@@ -158,6 +178,7 @@ impl ContentStore {
         let (path, old_name) = (self.blob_path(digest), file.to_path_buf());
         file.persist(&path)
             .map_err(|error| failed("write", &path, error.error))?;
+        self.sync_later(path);
         // rename(2) leaves both names when they are links to one file: see `link`.
         match fs::remove_file(&old_name) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -165,6 +186,18 @@ impl ContentStore {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Like [`Self::keep`] for the blob of an unpacked layer, unless the layer's files reproduce it.
+    pub(crate) fn keep_layer_blob(
+        &self,
+        file: TempPath,
+        digest: &Digest,
+    ) -> Result<(), StoreError> {
+        if self.has_split(digest) {
+            return Ok(());
+        }
+        self.keep(file, digest)
     }
 
     pub(crate) fn put(&self, content: &[u8]) -> Result<Digest, StoreError> {
@@ -214,12 +247,7 @@ impl ContentStore {
     ) -> Result<UnpackedLayer, StoreError> {
         let layer = *expected.unwrap_or(digest);
         let files = self.unpack_files(blob, limits, cancelled);
-        let files = files.map_err(|source| match source {
-            LayerError::NoSpace => StoreError::NoSpace {
-                action: format!("unpacking layer {layer}"),
-            },
-            source => StoreError::Layer { layer, source },
-        })?;
+        let files = files.map_err(|source| StoreError::of_layer(layer, source))?;
         self.add_layer(files, digest, expected)
     }
 
@@ -255,20 +283,36 @@ impl ContentStore {
                 actual: diff_id,
             });
         }
-        let path = self.layer_path(&diff_id);
-        match fs::rename(directory.path(), &path) {
-            // The same content exists, from before a crash or from a concurrent unpack.
-            Err(_) if path.is_dir() => {}
-            Err(error) => return Err(failed("create", &path, error)),
-            Ok(()) => {
-                let _moved = directory.keep();
-            }
+        if self.place_layer(directory.path(), &diff_id, content.split.as_ref())? {
+            let _moved = directory.keep();
         }
         Ok(UnpackedLayer {
             diff_id,
             size: content.size,
             implied: content.implied,
         })
+    }
+
+    /// Moves the files of a verified layer into the store. Returns false if the store already has them.
+    pub(crate) fn place_layer(
+        &self,
+        files: &Path,
+        diff_id: &Digest,
+        split: Option<&LayerSplit>,
+    ) -> Result<bool, StoreError> {
+        if let Some(split) = split {
+            self.write_split(diff_id, split)?;
+        }
+        let path = self.layer_path(diff_id);
+        let is_moved = !self.has_layer(diff_id)
+            && match fs::rename(files, &path) {
+                // A concurrent unpack was faster.
+                Err(_) if path.is_dir() => false,
+                Err(error) => return Err(failed("create", &path, error)),
+                Ok(()) => true,
+            };
+        self.sync_later(path);
+        Ok(is_moved)
     }
 
     /// Gives directories that a layer does not list the owner and mode that they have in the layers
@@ -279,12 +323,14 @@ impl ContentStore {
         implied: &[Vec<u8>],
     ) -> Result<(), StoreError> {
         let paths: Vec<PathBuf> = (diff_ids.iter().rev())
-            .map(|layer| self.layer_path(layer))
+            .map(|layer| self.layer_directory(layer))
             .collect();
         match paths.split_first() {
             Some((layer, below)) if !implied.is_empty() => {
                 layer::inherit_ownership(layer, below, implied)
-                    .map_err(|errno| failed("set the owners in", layer, errno.into()))
+                    .map_err(|errno| failed("set the owners in", layer, errno.into()))?;
+                self.sync_later(layer.clone());
+                Ok(())
             }
             _ => Ok(()),
         }
@@ -294,9 +340,27 @@ impl ContentStore {
     pub(crate) fn commit(&self, metadata: &MetadataStore) -> Result<(), StoreError> {
         let path = self.metadata_path();
         let failed = |error: io::Error| failed("write", &path, error);
-        let root = File::open(&self.root).map_err(failed)?;
-        nix::unistd::syncfs(&root).map_err(|error| failed(error.into()))?;
-        durable::write(&path, metadata).map_err(failed)
+        self.sync()
+            .and_then(|()| durable::write(&path, metadata))
+            .map_err(failed)
+    }
+
+    pub(crate) fn sync_later(&self, path: PathBuf) {
+        self.unsynced.lock().push(path);
+    }
+
+    /// Writes new content to disk. Only the writer of the metadata may call this.
+    fn sync(&self) -> io::Result<()> {
+        let mut paths = self.unsynced.lock().clone();
+        let count = paths.len();
+        paths.sort();
+        paths.dedup();
+        durable::sync_trees(&paths)?;
+        for directory in BTreeSet::from_iter(paths.iter().filter_map(|path| path.parent())) {
+            File::open(directory)?.sync_all()?;
+        }
+        self.unsynced.lock().drain(..count);
+        Ok(())
     }
 
     /// Like [`Self::commit`], but gives up the copy of the metadata if there is no room for both files.
@@ -313,12 +377,15 @@ impl ContentStore {
 
     /// Returns whether the layer's directory exists. Its content is not checked.
     pub(crate) fn has_layer(&self, diff_id: &Digest) -> bool {
-        self.layer_path(diff_id).is_dir()
+        let path = self.layer_path(diff_id);
+        // A rehydration may rename the directory between the first two checks.
+        path.is_dir() || self.deduplicated_path(diff_id).is_dir() || path.is_dir()
     }
 
     /// Unpacks missing layers again from their blobs. Images for which that fails, or that have no config, are removed
     /// from the metadata, so that they can be pulled again.
     pub(crate) fn restore_layers(&self, metadata: &mut MetadataStore, limits: LayerLimits) {
+        self.drop_layers_without_base(&metadata.layers_in_use());
         let mut broken = BTreeSet::new();
         for (id, image) in &metadata.images {
             if matches!(self.blob_path(id).try_exists(), Ok(false)) {
@@ -376,7 +443,8 @@ impl ContentStore {
         let never_cancelled = AtomicBool::new(false);
         self.unpack(file, blob, Some(layer), limits, &never_cancelled)
             .and_then(|unpacked| self.inherit_ownership(diff_ids, &unpacked.implied))
-            .map_err(|error| error.to_string())
+            .map_err(|error| error.to_string())?;
+        self.sync().map_err(failed)
     }
 
     /// Removes blobs and layers that neither an image nor a container needs. Returns the number of
@@ -389,11 +457,10 @@ impl ContentStore {
         metadata: &MetadataStore,
         used_layers: Option<&BTreeSet<PathBuf>>,
     ) -> u64 {
-        let blobs: BTreeSet<String> = metadata.blobs_in_use().iter().map(Digest::hex).collect();
-        let layers: BTreeSet<String> = metadata
-            .layers_in_use()
+        let blobs: BTreeSet<String> = metadata
+            .blobs_in_use(|blob| self.has_split(blob))
             .iter()
-            .map(Digest::directory_name)
+            .map(Digest::hex)
             .collect();
         let mut freed = 0;
         for (path, name) in names(&self.root.join("blobs/sha256")) {
@@ -405,9 +472,25 @@ impl ContentStore {
         let Some(used_layers) = used_layers else {
             return freed;
         };
+        let layers = match self.with_bases(metadata.layers_in_use()) {
+            Ok(layers) => BTreeSet::from_iter(layers.iter().map(|layer| self.layer_path(layer))),
+            Err(error) => {
+                tracing::warn!(%error, "unused image layers are not removed, because the bases of others are unknown");
+                return freed;
+            }
+        };
+        let is_needed = |name: &str| {
+            let layer = self.layers_root().join(name).with_extension("");
+            !name.ends_with(".removed") && (layers.contains(&layer) || used_layers.contains(&layer))
+        };
         for (path, name) in names(&self.layers_root()) {
-            if !layers.contains(&name) && !used_layers.contains(&path) {
+            if !is_needed(&name) {
                 warn_unless_removed(&path, remove_layer(&path));
+            }
+        }
+        for (path, name) in names(&self.root.join("splits")) {
+            if !is_needed(&name) {
+                warn_unless_removed(&path, fs::remove_file(&path));
             }
         }
         freed

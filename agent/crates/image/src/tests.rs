@@ -283,6 +283,7 @@ async fn an_archive_includes_all_platforms_and_attestations_of_a_name() {
             known,
             platform: None,
             is_for_node: true,
+            bases: None,
         };
         from.images.save(&name, options, writer).await.unwrap();
         let archive = std::io::Cursor::new(std::fs::read(&file).unwrap());
@@ -929,9 +930,9 @@ async fn a_directory_without_an_entry_inherits_its_owner_and_mode() {
     for (name, content) in [
         ("config", config.as_bytes()),
         ("manifest.json", manifest.as_bytes()),
-        ("0", &layers[0]),
-        ("1", &layers[1]),
-        ("2", &layers[2]),
+        ("0", &gzip(&layers[0])),
+        ("1", &gzip(&layers[1])),
+        ("2", &gzip(&layers[2])),
     ] {
         let mut header = tar::Header::new_gnu();
         header.set_size(content.len() as u64);

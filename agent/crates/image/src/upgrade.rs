@@ -25,11 +25,14 @@ pub(super) fn run(store: &ContentStore, metadata: &mut MetadataStore) {
     (metadata.names).retain(|_, id| metadata.images.contains_key(id));
     for layer in metadata.layers_in_use() {
         // Built layers are not compressed.
-        if (metadata.layers.get(&layer)).is_none_or(|record| record.blob.digest != layer) {
+        if (metadata.layers.get(&layer)).is_none_or(|record| record.blob.digest != layer)
+            || store.is_deduplicated(&layer)
+        {
             continue;
         }
         let blob = if_exists::found(File::open(store.blob_path(&layer)));
         let files = store.layer_path(&layer);
+        store.sync_later(files.clone());
         match blob.and_then(|blob| reduce_to_archive(&files, blob, &store.temporary_root())) {
             Ok(false) => {}
             Ok(true) => warn!(

@@ -17,6 +17,8 @@ use std::path::{Path, PathBuf};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::if_exists;
+
 /// Replaces a file that only its owner can read. When this returns, the content and the name are on
 /// disk.
 ///
@@ -135,11 +137,64 @@ pub fn start_writeback(file: &File) {
     unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
 }
 
-/// Starts writeback for the whole file system that a file is on. One pass writes many small files
-/// faster than one call per file.
-pub fn start_file_system_writeback(file: File) {
-    // Without the thread, the later sync does all the work.
-    let _ = std::thread::Builder::new().spawn(move || nix::unistd::syncfs(file));
+/// Concurrent fsync(2) calls share their journal commits and cache flushes.
+const SYNC_THREADS: usize = 16;
+
+/// Writes files and directory trees to disk. Unlike syncfs(2), this neither writes nor waits for the
+/// data of other programs. Paths that no longer exist are skipped.
+///
+/// # Errors
+///
+/// Returns the first error.
+pub fn sync_trees(roots: &[PathBuf]) -> io::Result<()> {
+    let mut paths = Vec::new();
+    let mut pending = roots.to_vec();
+    while let Some(path) = pending.pop() {
+        let kind = match if_exists::found(fs::symlink_metadata(&path)) {
+            // Only the whole file system covers a path that is longer than PATH_MAX.
+            Err(error) if error.kind() == io::ErrorKind::InvalidFilename => {
+                return Ok(nix::unistd::syncfs(File::open(
+                    path.parent().unwrap_or(&path),
+                )?)?);
+            }
+            found => found?.map(|metadata| metadata.file_type()),
+        };
+        match kind {
+            Some(kind) if kind.is_dir() => {
+                pending.extend(if_exists::entries(&path)?.iter().map(fs::DirEntry::path))
+            }
+            Some(kind) if kind.is_file() => {}
+            Some(_) | None => continue,
+        }
+        paths.push(path);
+    }
+    // With all blocks allocated beforehand, the first commit covers nearly every file.
+    for_each_file(&paths, |file| {
+        start_writeback(file);
+        Ok(())
+    })?;
+    for_each_file(&paths, File::sync_all)
+}
+
+fn for_each_file(paths: &[PathBuf], act: fn(&File) -> io::Result<()>) -> io::Result<()> {
+    let work = |share: &[PathBuf]| {
+        share.iter().try_for_each(|path| {
+            if_exists::found(File::open(path))?
+                .as_ref()
+                .map_or(Ok(()), act)
+        })
+    };
+    std::thread::scope(|scope| {
+        let shares = paths.chunks(paths.len().div_ceil(SYNC_THREADS).max(1));
+        let threads = Vec::from_iter(
+            shares
+                .map(|share| std::thread::Builder::new().spawn_scoped(scope, move || work(share))),
+        );
+        threads.into_iter().try_for_each(|it| {
+            it?.join()
+                .map_err(|_| io::Error::other("a thread has panicked"))?
+        })
+    })
 }
 
 /// The reason why a record cannot be read.

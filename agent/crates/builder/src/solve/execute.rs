@@ -182,7 +182,8 @@ impl Solver<'_> {
         self.used_sandboxes.remove();
         self.fetch_layers(below).await?;
         let (images, number) = (&self.builder.images, id.index() + 1);
-        let sandbox = self.builder.sandboxes.create(images.layer_paths(below))?;
+        let (layers, _guard) = images.open_layers(below).await?;
+        let sandbox = self.builder.sandboxes.create(layers)?;
         let mut deferred = DeferredContents::default();
         match &step.operation {
             Operation::Run(run) => {
@@ -278,7 +279,10 @@ impl Solver<'_> {
         match &files.kind {
             FilesKind::Layers(layers) => {
                 self.fetch_layers(layers).await?;
-                Ok(Source::Layers(self.builder.images.layer_paths(layers)))
+                // `Images::keep_layers` protects them until the build ends.
+                Ok(Source::Layers(
+                    self.builder.images.open_layers(layers).await?.0,
+                ))
             }
             FilesKind::Directory(source) => Ok(source.clone()),
         }

@@ -22,8 +22,10 @@ use super::super::manifest::{
 };
 use super::super::store::{ContentStore, failed};
 use super::super::{Digest, Image, ImageError, Images, MetadataView, Platform, Reference};
+use super::DELTA_PREFIX;
 use super::documents::{DockerEntry, LayoutEntry};
 use crate::error::archive::ArchiveError;
+use crate::transfer::plausible_bases;
 
 /// The parts of images that an archive leaves out; none by default.
 #[derive(Debug, Default)]
@@ -35,6 +37,8 @@ pub struct SaveOptions {
     /// Whether the reader is another node. Nodes accept mixed compression, so gzip layers are never
     /// decompressed for them.
     pub is_for_node: bool,
+    /// Set if the reader accepts deltas: the layers that it offers as their bases. See [`Images::delta_bases`].
+    pub bases: Option<Vec<Digest>>,
 }
 
 /// The content of one archive.
@@ -51,6 +55,12 @@ struct Contents {
     known: BTreeSet<Digest>,
     /// False if gzip layers are decompressed.
     keeps_gzip: bool,
+    /// Uncompressed layers that have no file, with their sizes in bytes.
+    assembled: BTreeMap<Digest, u64>,
+    /// As in [`SaveOptions::bases`].
+    bases: Option<Vec<Digest>>,
+    /// The layers that are written as deltas, each with its base.
+    deltas: BTreeMap<Digest, Option<Digest>>,
 }
 
 /// A blob of the archive, in the store.
@@ -69,6 +79,7 @@ pub(super) async fn save(
         known,
         platform,
         is_for_node,
+        bases,
     }: SaveOptions,
     writer: impl Write + Send + 'static,
 ) -> Result<(), ImageError> {
@@ -78,6 +89,7 @@ pub(super) async fn save(
     blocking(move || {
         let mut contents = Contents {
             known,
+            bases,
             keeps_gzip: is_for_node
                 || is_all_gzip(&store, &view, selected.iter().map(|(id, _)| id)),
             ..Contents::default()
@@ -92,7 +104,7 @@ pub(super) async fn save(
                 None => contents.add(&store, &view, &id, &names)?,
             }
         }
-        let written = contents.write(writer);
+        let written = contents.write(&store, writer);
         written.map_err(|error| ArchiveError::Write(error).into())
     })
     .await
@@ -135,7 +147,7 @@ pub(super) async fn save_as(
             Some(index) => contents.add_index(&store, &index, &id, &names)?,
             None => contents.add(&store, &view, &id, &names)?,
         }
-        let written = contents.write(writer);
+        let written = contents.write(&store, writer);
         written.map_err(|error| ArchiveError::Write(error).into())
     })
     .await
@@ -191,7 +203,10 @@ impl Contents {
         let mut layers = Vec::new();
         for diff_id in &image.config.diff_ids {
             let layer = view.metadata.layers.get(diff_id).ok_or_else(missing)?;
-            layers.push(self.add_layer(store, diff_id, &layer.blob)?);
+            layers.push(match self.add_delta(store, view, diff_id, &layer.blob)? {
+                Some(descriptor) => descriptor,
+                None => self.add_layer(store, diff_id, &layer.blob)?,
+            });
         }
         let config = Blob {
             path: store.blob_path(id),
@@ -259,6 +274,33 @@ impl Contents {
         Ok(())
     }
 
+    /// Adds a layer as a delta, unless its blob is as good. Returns its descriptor in the archive.
+    fn add_delta(
+        &mut self,
+        store: &ContentStore,
+        view: &MetadataView,
+        diff_id: &Digest,
+        blob: &Descriptor,
+    ) -> Result<Option<Descriptor>, ImageError> {
+        let Some(bases) = self
+            .bases
+            .as_ref()
+            .filter(|_| !self.known.contains(diff_id) && store.has_split(diff_id))
+        else {
+            return Ok(None);
+        };
+        let encoder = store.encoder(diff_id, &plausible_bases(&view.metadata, diff_id, bases))?;
+        let is_compressed = blob.digest != *diff_id;
+        if is_compressed && encoder.base().is_none() || encoder.archive_size() == 0 {
+            return Ok(None);
+        }
+        self.deltas.insert(*diff_id, encoder.base());
+        Ok(Some(Descriptor::plain_layer(
+            *diff_id,
+            encoder.archive_size(),
+        )))
+    }
+
     /// Adds the blob of a layer, and returns its descriptor in the archive.
     fn add_layer(
         &mut self,
@@ -269,7 +311,11 @@ impl Contents {
         if self.known.contains(diff_id) {
             return Ok(blob.clone());
         }
-        let path = store.layer_blob(blob)?;
+        let path = store.blob_path(&blob.digest);
+        if blob.digest == *diff_id && (store.has_split(diff_id) || !path.exists()) {
+            self.assembled.insert(*diff_id, blob.size);
+            return Ok(Descriptor::plain_layer(*diff_id, blob.size));
+        }
         let unreadable = |error| failed("read", &path, error);
         let stored = Format::of_file(&path).map_err(unreadable)?;
         let format = match stored {
@@ -304,7 +350,7 @@ impl Contents {
         })
     }
 
-    fn write(&self, writer: impl Write) -> io::Result<()> {
+    fn write(&self, store: &ContentStore, writer: impl Write) -> io::Result<()> {
         let mut archive = Builder::new(writer);
         for manifest in &self.manifests {
             append(
@@ -312,6 +358,26 @@ impl Contents {
                 &format!("blobs/sha256/{}", Digest::of(manifest).hex()),
                 manifest,
             )?;
+        }
+        for (layer, size) in &self.assembled {
+            archive.append_data(
+                &mut header(*size),
+                format!("blobs/sha256/{}", layer.hex()),
+                io::empty(),
+            )?;
+            let packed =
+                store.pack_layer(&Descriptor::plain_layer(*layer, *size), archive.get_mut());
+            packed
+                .map_err(io::Error::other)?
+                .write_all(&[0; 512][..(size.next_multiple_of(512) - size) as usize])?;
+        }
+        for (layer, base) in &self.deltas {
+            let encoder = store
+                .encoder(layer, base.as_slice())
+                .map_err(io::Error::other)?;
+            encoder.run(0, &mut |frame| {
+                append(&mut archive, &format!("{DELTA_PREFIX}{layer}"), &frame)
+            })?;
         }
         for (digest, blob) in &self.blobs {
             let (file, name) = (
@@ -331,7 +397,7 @@ impl Contents {
             &OciIndex::new(&self.index).to_json(),
         )?;
         // Docker's format cannot omit layers.
-        if self.known.is_empty() {
+        if self.known.is_empty() && self.deltas.is_empty() {
             append(
                 &mut archive,
                 "manifest.json",

@@ -58,12 +58,16 @@ impl SpooledFile {
         let mut copying = Copying {
             from,
             to: Hashing::new(file),
-            writeback: (reopened, 0),
+            writeback: None,
             error: None,
         };
         let mut first = [0; 512];
         let length = copying.read_whole(&mut first)?;
         let first = &first[..length];
+        // An uncompressed layer is usually deleted before it reaches the disk.
+        if Format::of(first).is_ok_and(|format| format != Format::Plain) {
+            copying.writeback = Some((reopened, 0));
+        }
         let files = match intended {
             Use::PerhapsLayer(limits) if looks_like_layer(first) => {
                 let never_cancelled = AtomicBool::new(false);
@@ -113,7 +117,7 @@ impl SpooledFile {
                 store.unpack(file, &self.digest, None, limits, &never_cancelled)?
             }
         };
-        store.keep(self.path, &self.digest)?;
+        store.keep_layer_blob(self.path, &self.digest)?;
         Ok(layer)
     }
 }
@@ -130,7 +134,7 @@ struct Copying<R> {
     from: R,
     to: Hashing<NamedTempFile>,
     /// The same file, and the number of bytes written to it since writeback was last started.
-    writeback: (File, u64),
+    writeback: Option<(File, u64)>,
     error: Option<ImageError>,
 }
 
@@ -156,7 +160,9 @@ impl<R: Read> Copying<R> {
     }
 
     fn count_written(&mut self, bytes: usize) {
-        let (file, waiting) = &mut self.writeback;
+        let Some((file, waiting)) = &mut self.writeback else {
+            return;
+        };
         *waiting += bytes as u64;
         if *waiting >= durable::WRITEBACK_BYTES {
             durable::start_writeback(file);

@@ -37,3 +37,14 @@ pub enum StoreError {
     #[error("cannot unpack layer {layer}")]
     Layer { layer: Digest, source: LayerError },
 }
+
+impl StoreError {
+    pub(crate) fn of_layer(layer: Digest, source: LayerError) -> Self {
+        match source {
+            LayerError::NoSpace => Self::NoSpace {
+                action: format!("unpacking layer {layer}"),
+            },
+            source => Self::Layer { layer, source },
+        }
+    }
+}

@@ -11,7 +11,7 @@
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File, Metadata};
-use std::io::{self, Read as _, Write};
+use std::io::{self, Read, Write};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::Path;
@@ -25,9 +25,9 @@ use wharfie_sys::xattrs::{self, Xattrs, overlay_opaque};
 
 use super::deferred::DeferredContents;
 use super::tree::{MAX_DEPTH, TOO_DEEP};
+use crate::split::{LayerSplit, Splitter};
 
-/// Number of files after which writeback of a new layer starts while it is still being packed.
-const WRITEBACK_FILES: u64 = 1000;
+const TAR_BLOCK_BYTES: u64 = 512;
 
 /// A summary of the packed files.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -36,6 +36,7 @@ pub(crate) struct Packed {
     pub(crate) size: u64,
     /// Names the first file that unpacking the archive would not reproduce, and the reason.
     pub(crate) unportable: Option<String>,
+    pub(crate) split: Option<LayerSplit>,
 }
 
 /// Packs a directory. Returns the writer and a summary.
@@ -57,8 +58,7 @@ struct Packer<'a, W: Write> {
     root: &'a Path,
     /// Set for a new layer.
     deferred: Option<DeferredContents>,
-    files: u64,
-    archive: Builder<W>,
+    archive: Builder<Splitter<W>>,
     links: HardLinks,
     packed: Packed,
 }
@@ -68,8 +68,7 @@ impl<'a, W: Write> Packer<'a, W> {
         Self {
             root,
             deferred,
-            files: 0,
-            archive: Builder::new(writer),
+            archive: Builder::new(Splitter::new(writer)),
             links: HardLinks::default(),
             packed: Packed::default(),
         }
@@ -80,7 +79,14 @@ impl<'a, W: Write> Packer<'a, W> {
         if self.deferred.is_some_and(|deferred| !deferred.is_empty()) {
             return Err(io::Error::other("a copied file is missing"));
         }
-        Ok((self.archive.into_inner()?, self.packed))
+        let (writer, split) = self.archive.into_inner()?.finish()?;
+        Ok((
+            writer,
+            Packed {
+                split,
+                ..self.packed
+            },
+        ))
     }
 
     fn directory(&mut self, path: &Path, name: &Path) -> io::Result<()> {
@@ -229,22 +235,32 @@ impl<'a, W: Write> Packer<'a, W> {
         }
         let (mut header, size) = (header(&metadata), metadata.len());
         self.packed.size += size;
-        self.files += 1;
         self.extended_header(name, &metadata, xattrs::of_file(&file)?, None)?;
         header.set_entry_type(EntryType::Regular);
         header.set_size(size);
         if let Some(deferred) = &mut self.deferred {
-            if self.files == WRITEBACK_FILES {
-                durable::start_file_system_writeback(file.try_clone()?);
-            }
             if let Some(content) = deferred.take(self.root, name) {
-                return self.archive.append_data(&mut header, name, content?);
+                return self.append_file(header, name, content?);
             }
             if size >= durable::WRITEBACK_BYTES {
                 durable::start_writeback(&file);
             }
         }
-        self.archive.append_data(&mut header, name, file.take(size))
+        self.append_file(header, name, file.take(size))
+    }
+
+    fn append_file(
+        &mut self,
+        mut header: Header,
+        name: &Path,
+        mut content: impl Read,
+    ) -> io::Result<()> {
+        self.archive.append_data(&mut header, name, io::empty())?;
+        let archive = self.archive.get_mut();
+        archive.begin_file(name.as_os_str().as_bytes().to_vec(), header.size()?);
+        let size = io::copy(&mut content, archive)?;
+        let padding = size.next_multiple_of(TAR_BLOCK_BYTES) - size;
+        archive.write_all(&[0; TAR_BLOCK_BYTES as usize][..padding as usize])
     }
 
     /// Writes an empty file that hides a file in the layers below. For an opaque directory,

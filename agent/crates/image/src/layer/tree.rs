@@ -40,6 +40,8 @@ pub(super) struct Tree {
     default_acls: Vec<(Vec<u8>, Vec<u8>)>,
     /// Directories that contain entries, but have had no entry of their own so far.
     implied: BTreeSet<Vec<u8>>,
+    /// Whether an entry has replaced an earlier one, whose content or path is then lost.
+    pub(super) has_replaced: bool,
 }
 
 impl Tree {
@@ -61,6 +63,7 @@ impl Tree {
             times: Vec::new(),
             default_acls: Vec::new(),
             implied: BTreeSet::new(),
+            has_replaced: false,
         })
     }
 
@@ -186,6 +189,7 @@ impl Tree {
         let failed = |error: Errno| LayerError::unpack(&entry.name, error);
         let child = Child::new(parent, name);
         let existing = clear_path(child, entry).map_err(failed)?;
+        self.has_replaced |= existing == Existing::Replaced;
         match &entry.kind {
             TarKind::Directory => {
                 let path = [parents, b"/", name].concat();
@@ -287,6 +291,12 @@ fn parts(name: &[u8]) -> Result<Vec<&[u8]>, LayerError> {
     Ok(parts)
 }
 
+/// Returns the path of the file that a regular entry creates, or `None` for a whiteout.
+pub(super) fn file_path(name: &[u8]) -> Option<Vec<u8>> {
+    let parts = create::components(name)?;
+    (!parts.last()?.starts_with(b".wh.")).then(|| parts.join(&b'/'))
+}
+
 fn open_in(root: BorrowedFd, path: &[u8], flags: OFlag) -> Result<OwnedFd, Errno> {
     let path = Path::new(OsStr::from_bytes(path));
     open_in_root(root, path, flags, ResolveFlag::RESOLVE_NO_XDEV)
@@ -308,6 +318,7 @@ enum Existing {
     Nothing,
     Directory,
     Whiteout,
+    Replaced,
 }
 
 /// Removes the file that has a new entry's name, unless both are directories, which are merged.
@@ -324,7 +335,7 @@ fn clear_path(child: Child<'_>, entry: &TarEntry) -> Result<Existing, Errno> {
     Ok(if is_whiteout(&stat) {
         Existing::Whiteout
     } else {
-        Existing::Nothing
+        Existing::Replaced
     })
 }
 
@@ -339,7 +350,7 @@ fn create_directory(
 ) -> Result<(), LayerError> {
     let directory = match existing {
         Existing::Directory => child.open_directory(),
-        Existing::Nothing | Existing::Whiteout => child.create_directory(),
+        Existing::Nothing | Existing::Whiteout | Existing::Replaced => child.create_directory(),
     };
     let directory = directory.map_err(|error| LayerError::unpack(&entry.name, error))?;
     if existing == Existing::Whiteout {

@@ -24,6 +24,7 @@ fn metadata(shorthand: &str) -> MetadataStore {
             manifest: id(&format!("manifest of {image}")),
             diff_ids,
             updated: 0,
+            is_cached: false,
         };
         let names = names
             .split_whitespace()
@@ -208,7 +209,7 @@ fn a_name_for_several_platforms_keeps_all_their_images() {
     assert_eq!(metadata.parts(), BTreeSet::from([id("B")]));
     let by_digest = metadata.resolve(&id("index").to_string()).unwrap();
     assert_eq!(by_digest.id, id("A"));
-    assert!(metadata.blobs_in_use().contains(&id("statement")));
+    assert!(metadata.blobs_in_use(|_| false).contains(&id("statement")));
 
     metadata.set_index(name("b:1"), id("A"), index);
     let unused = |_: &Digest| ContainerUse::Unused;

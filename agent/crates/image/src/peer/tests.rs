@@ -35,6 +35,14 @@ struct FaultyProviders {
 }
 
 impl ImageProviders for FaultyProviders {
+    fn open_delta(
+        &self,
+        _: usize,
+        _: DeltaRequest,
+    ) -> BoxFuture<'_, Result<BlobStream, BlobError>> {
+        async { Err(BlobError::Failed("it sends only blobs".into())) }.boxed()
+    }
+
     fn open_blob(
         &self,
         provider: usize,
