@@ -208,6 +208,14 @@ pub fn spec_of<'a>(state: &'a State, task: &Task) -> Option<&'a Arc<ServiceSpec>
     Some(service.versions.get(&task.version).unwrap_or(&service.spec))
 }
 
+/// Returns the name of the service whose network namespace this one joins.
+fn network_owner(service: &Service) -> Option<&str> {
+    match &service.spec.container.network {
+        NetworkMode::Service(name) => Some(name),
+        _ => None,
+    }
+}
+
 fn assigned(state: &State, service: &Service, spec: &ServiceSpec, task: &Task) -> AssignedTask {
     AssignedTask {
         id: task.id.clone(),
@@ -226,6 +234,11 @@ fn assigned(state: &State, service: &Service, spec: &ServiceSpec, task: &Task) -
         joins: joined_containers(state, service, &spec.container, task),
         existing_paths: host_paths::existing(state, service, spec, task),
         adopts_volumes: abandoned::is_adopting(state, task),
+        has_network_sidecars: service.stack.as_deref().is_some_and(|stack| {
+            state
+                .stack_services(stack)
+                .any(|other| network_owner(other) == Some(&spec.name))
+        }),
         had_anonymous_volumes: awaited::had_anonymous_volumes(state, task),
         is_held: awaited::is_held(state, task),
         autonomy: task.autonomy,

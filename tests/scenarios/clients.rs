@@ -217,7 +217,12 @@ fn a_container_sees_the_address_of_a_client_that_connects_through_another_host()
             .expect("no answer")
     };
     answered();
-    let moved = STACK.replacen("node1", "node2", 1);
+    // The server starts only after the update, which must therefore not wait for its port.
+    let moved = STACK.replacen("node1", "node2", 1).replacen(
+        "init: true",
+        "init: true\n    healthcheck: {test: 'true', interval: 1s}",
+        1,
+    );
     cluster
         .host(0)
         .compose("app", &moved, "up -d --wait")

@@ -86,8 +86,8 @@ impl DirtyNodes {
                     self.task(run, states);
                 }
             }
-            Change::SetService(row) => drop(self.rows.insert(row.id.clone())),
-            Change::RemoveService(id) => drop(self.rows.insert(id.clone())),
+            Change::SetService(row) => self.service(&row.id, states),
+            Change::RemoveService(id) => self.service(id, states),
             Change::SetStack(row) => self.stack(&row.name, states),
             Change::RemoveStack(name) => self.stack(name, states),
             Change::SetNode(row) => self.node(&row.id, states),
@@ -126,6 +126,19 @@ impl DirtyNodes {
             | Change::SetRepository(_)
             | Change::SetUiAccess(_) => {}
         }
+    }
+
+    /// Marks a service, and the owner of its network namespace.
+    fn service(&mut self, id: &ServiceId, states: [&State; 2]) {
+        let owners = states.into_iter().filter_map(|state| {
+            let service = state.services.get(id)?;
+            Some(
+                &state
+                    .service_named(service.stack.as_deref()?, super::network_owner(service)?)?
+                    .id,
+            )
+        });
+        self.rows.extend(owners.chain([id]).cloned());
     }
 
     fn task(&mut self, id: &TaskId, states: [&State; 2]) {

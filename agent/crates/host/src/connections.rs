@@ -1,4 +1,4 @@
-//! Waits until a container accepts connections and, before it is stopped, until they have closed.
+//! Tells which ports a container listens on and, before it is stopped, waits until its connections have closed.
 //!
 //! Both are read from the container's own socket tables (`/proc/PID/net/tcp`, see
 //! `proc_pid_net(5)`). Every connection ends there, whether it came through a virtual address, a
@@ -7,23 +7,18 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 use wharfie_image::Image;
-use wharfie_model::assignment::VirtualAddress;
 use wharfie_model::id::ContainerId;
 use wharfie_node::host::Run;
-use wharfie_runtime::{Phase, spec};
+use wharfie_runtime::Phase;
+use wharfie_sys::namespace::NetworkNamespace;
 use wharfie_sys::proc::sockets::{self, Socket};
 use wharfie_sys::tasks;
+use wharfie_sys::tcp_diag;
 
-use super::{LinuxHost, has_namespaces};
+use super::LinuxHost;
 
-/// How long to wait for a container without a health check to listen. Programs that never listen
-/// are delayed no longer than this.
-const LISTEN_TIMEOUT: Duration = Duration::from_secs(1);
-/// Initial polling delay, which doubles up to [`POLL_INTERVAL`]. A small program listens within a
-/// few milliseconds.
-const FIRST_PAUSE: Duration = Duration::from_millis(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a container must have no open connections. A client may have resolved its address or
 /// sent a first packet just before the container left the load balancers.
@@ -35,42 +30,29 @@ const OPEN_STATES: [u8; 6] = [0x01, 0x03, 0x04, 0x08, 0x09, 0x0b];
 const LISTEN: u8 = 0x0a;
 
 impl LinuxHost {
-    /// Returns once a container that gets a share of its service's connections is listening, or
-    /// after a short timeout. Otherwise it would refuse connections while its program starts. A
-    /// health check is more informative, and is not waited for here.
-    pub(super) async fn wait_until_listening(&self, run: &Run, image: &Image, pid: u32) {
-        let spec = &run.task.spec;
-        let has_healthcheck =
-            spec::effective_healthcheck(&Self::image_defaults(image), spec).is_some();
-        let has_ports = !spec.ports.is_empty()
-            || !spec.expose.is_empty()
-            || !image.config.defaults.exposed_ports.is_empty();
-        let mut services = (run.networks.iter()).flat_map(|network| &network.virtual_addresses);
-        // The first container of a single-replica service takes no connections away from another
-        // container.
-        let is_shared = |service: &VirtualAddress| {
-            let own = run.task.virtual_addresses.get(&service.address);
-            own.is_some_and(|own| {
-                !service.is_single || service.backends.iter().any(|backend| backend != own)
-            })
-        };
-        let is_balanced = run.task.uses_ingress || services.any(is_shared);
-        if has_healthcheck || !has_ports || !is_balanced || run.task.interfaces.is_empty() {
-            return;
-        }
-        let started_at = Instant::now();
-        let mut pause = FIRST_PAUSE;
-        while started_at.elapsed() < LISTEN_TIMEOUT && has_namespaces(pid) {
-            let sockets = tasks::spawn_blocking(move || Sockets::of(pid)).await;
-            if sockets.is_ok_and(|sockets| sockets.is_server) {
-                return;
-            }
-            sleep(pause).await;
-            pause = (pause * 2).min(POLL_INTERVAL);
-        }
+    /// Returns the TCP ports that a container's definition, its domains and its image declare.
+    pub(super) fn listeners(&self, run: &Run, image: Option<&Image>, pid: u32) -> Listeners {
+        let (task, assignment) = (&run.task, self.announced_tx.borrow().clone());
+        let mut ports = task.spec.tcp_ports(
+            image
+                .into_iter()
+                .flat_map(|it| &it.config.defaults.exposed_ports),
+        );
+        let routes = assignment
+            .http
+            .routes
+            .iter()
+            .filter(|it| it.service == task.service && it.stack == task.stack);
+        ports.extend(
+            routes
+                .flat_map(|route| &route.backends)
+                .map(|backend| backend.port()),
+        );
+        Listeners { pid, ports }
     }
 
-    /// Returns when the container has had no open connection for a moment, or after `limit`.
+    /// Returns when the container has had no open connection for a moment, or after `limit`. A connection
+    /// that has been idle for `limit` does not count.
     pub(super) async fn drain(&self, container: &ContainerId, limit: Duration) {
         let observed = match self.drivers.containers.observe(container).await {
             Ok(observed) => observed,
@@ -91,7 +73,7 @@ impl LinuxHost {
             if !sockets.is_server {
                 return;
             }
-            if sockets.has_clients {
+            if sockets.has_clients && !are_all_idle(pid, limit).await {
                 quiet_since = None;
             } else if read_at - *quiet_since.get_or_insert(read_at) >= QUIET_TIME {
                 return;
@@ -100,6 +82,54 @@ impl LinuxHost {
             sleep_until(read_at + POLL_INTERVAL).await;
         }
     }
+}
+
+async fn are_all_idle(pid: u32, limit: Duration) -> bool {
+    let connections = async {
+        NetworkNamespace::of(pid)?
+            .run(|| tcp_diag::connections(&OPEN_STATES))
+            .await
+    };
+    // A kernel without the module cannot tell.
+    let Ok(connections) = connections.await else {
+        return false;
+    };
+    let ports = listening_ports(pid).await;
+    let mut inbound = connections.iter().filter(|it| ports.contains(&it.port));
+    inbound.all(|it| it.idle_for.is_some_and(|time| time >= limit))
+}
+
+/// The ports on which a container is expected to listen.
+#[derive(Clone, Debug)]
+pub(super) struct Listeners {
+    pub(super) pid: u32,
+    pub(super) ports: BTreeSet<u16>,
+}
+
+impl Listeners {
+    /// Returns false if the container declares ports, but does not listen on any port yet.
+    pub(super) async fn may_be_ready(&self) -> bool {
+        self.ports.is_empty() || !listening_ports(self.pid).await.is_empty()
+    }
+}
+
+/// Returns the TCP ports on which other hosts can reach a process. An exited process has none.
+pub(super) async fn listening_ports(pid: u32) -> BTreeSet<u16> {
+    let read = move || server_ports(&Vec::from_iter(sockets::parse(&tables_of(pid))));
+    tasks::spawn_blocking(read).await.unwrap_or_default()
+}
+
+fn server_ports(sockets: &[Socket]) -> BTreeSet<u16> {
+    // Each container has wharfie's DNS server on its loopback interface.
+    let servers = sockets
+        .iter()
+        .filter(|it| it.state == LISTEN && !it.address.is_loopback());
+    servers.map(|socket| socket.port).collect()
+}
+
+fn tables_of(pid: u32) -> String {
+    let table = |file: &str| std::fs::read_to_string(format!("/proc/{pid}/net/{file}"));
+    table("tcp").unwrap_or_default() + &table("tcp6").unwrap_or_default()
 }
 
 /// The TCP sockets of a network namespace.
@@ -114,16 +144,12 @@ struct Sockets {
 impl Sockets {
     /// Reads a process's sockets. An exited process has none.
     fn of(pid: u32) -> Self {
-        let table = |file: &str| std::fs::read_to_string(format!("/proc/{pid}/net/{file}"));
-        Self::read(&(table("tcp").unwrap_or_default() + &table("tcp6").unwrap_or_default()))
+        Self::read(&tables_of(pid))
     }
 
     fn read(tables: &str) -> Self {
         let sockets: Vec<Socket> = sockets::parse(tables).collect();
-        // Each container has wharfie's DNS server on its loopback interface.
-        let is_server = |socket: &&Socket| socket.state == LISTEN && !socket.address.is_loopback();
-        let servers = sockets.iter().filter(is_server);
-        let ports: BTreeSet<u16> = servers.map(|socket| socket.port).collect();
+        let ports = server_ports(&sockets);
         let is_client = |socket: &Socket| {
             OPEN_STATES.contains(&socket.state)
                 && ports.contains(&socket.port)

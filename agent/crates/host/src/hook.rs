@@ -26,7 +26,7 @@ use super::probe::run_inside;
 const MARKER: &str = "post_start";
 
 impl LinuxHost {
-    /// Runs the `post_start` commands.
+    /// Runs the `post_start` commands, and waits for the container's [ports](crate::readiness).
     ///
     /// # Errors
     ///
@@ -37,6 +37,7 @@ impl LinuxHost {
             let containers = &self.drivers.containers;
             run_hook(containers, id, "post_start", Some(number), hook, None).await?;
         }
+        self.wait_until_ready(run).await;
         let written = tokio::fs::write(self.marker(id), run.task.id.as_str()).await;
         if let Err(error) = written {
             warn!(container = %id, %error, "cannot record that post_start has run");
@@ -75,6 +76,7 @@ impl LinuxHost {
         let done = tokio::fs::read_to_string(self.marker(&run.task.container)).await;
         match done {
             Ok(task) if task == run.task.id.as_str() => Hooks::Idle,
+            _ if self.awaited_ports(run).await.is_some() => Hooks::AfterStart,
             Ok(_) | Err(_) => Hooks::after_start_of(&run.task),
         }
     }

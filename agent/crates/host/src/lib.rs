@@ -7,6 +7,7 @@
 //! | [`run`] | create, connect, start, adopt, release |
 //! | [`balancers`] | names, virtual addresses and ingress ports of services |
 //! | [`connections`] | detects when a container accepts connections and when they have closed |
+//! | [`readiness`] | when a container without a health check can take connections |
 //! | [`api_socket`] | the node's socket in containers that mount an engine socket |
 //! | [`probe`] | health checks of running containers |
 //! | [`hook`] | container lifecycle hooks |
@@ -50,6 +51,7 @@ pub mod plugins;
 mod prepare;
 mod probe;
 pub mod reachability;
+mod readiness;
 mod run;
 mod share;
 

@@ -154,6 +154,7 @@ pub fn detect(
         ui_url: String::new(),
         wireguard_key: String::new(),
         supports_failover: true,
+        supports_prefetch: true,
         preserves_client_ip: wharfie_network::preserves_client_ip(),
     }
 }

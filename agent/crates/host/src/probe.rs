@@ -9,6 +9,7 @@ use tokio::task::AbortHandle;
 use tracing::{debug, warn};
 use wharfie_model::id::ContainerId;
 use wharfie_model::task::{Health, ProbeResult};
+use wharfie_model::time::Timestamp;
 use wharfie_node::host::Run;
 use wharfie_runtime::health::{HealthCheck, HealthMonitor, HealthRecord, Probe, ProbeOutcome};
 use wharfie_runtime::{ContainerError, Containers, ExecRequest};
@@ -18,6 +19,7 @@ use wharfie_sys::if_exists;
 use wharfie_sys::tasks;
 
 use super::{LinuxHost, health_event};
+use crate::connections::Listeners;
 
 /// Docker keeps this much of a probe's output.
 const MAX_OUTPUT_BYTES: u64 = 4096;
@@ -32,6 +34,7 @@ impl LinuxHost {
         run: &Run,
         mut monitor: HealthMonitor,
         probes: Vec<ProbeResult>,
+        listeners: Listeners,
     ) -> (AbortHandle, Health) {
         let (id, task) = (run.task.container.clone(), run.task.id.clone());
         let (containers, clock, events) = (
@@ -50,7 +53,9 @@ impl LinuxHost {
                 if reported.is_paused {
                     containers.pause_changed(&id, true).await;
                     monitor.unpause(clock.now());
-                } else if let Some(probe) = next_probe(&containers, &id, &monitor, clock).await {
+                } else if let Some(probe) =
+                    next_probe(&containers, &id, &mut monitor, &listeners, clock).await
+                {
                     record.add(probe.result(monitor.check()));
                     monitor.record_probe(probe);
                 } else {
@@ -113,19 +118,48 @@ async fn write_record(containers: &Containers, id: &ContainerId, record: &Health
     }
 }
 
-/// Runs the next probe when it is due. Returns `None` as soon as the container is paused.
+/// Returns the next probe that counts, or `None` as soon as the container is paused.
 async fn next_probe(
+    containers: &Arc<Containers>,
+    id: &ContainerId,
+    monitor: &mut HealthMonitor,
+    listeners: &Listeners,
+    clock: Clock,
+) -> Option<Probe> {
+    while let Some(at) = monitor.next_early_probe_at(clock.now()) {
+        sleep_unless_paused(containers, id, at, clock).await?;
+        // The images of PostgreSQL and MySQL first run a temporary server, which passes a check through its Unix socket.
+        if listeners.may_be_ready().await {
+            let probe = probe_unless_paused(containers, id, monitor, clock).await?;
+            if monitor.accept_early_probe(&probe) {
+                return Some(probe);
+            }
+        }
+    }
+    sleep_unless_paused(containers, id, monitor.next_probe_at(), clock).await?;
+    probe_unless_paused(containers, id, monitor, clock).await
+}
+
+async fn sleep_unless_paused(
+    containers: &Containers,
+    id: &ContainerId,
+    until: Timestamp,
+    clock: Clock,
+) -> Option<()> {
+    tokio::select! {
+        biased;
+        () = containers.pause_changed(id, false) => None,
+        () = tokio::time::sleep_until(clock.instant(until)) => Some(()),
+    }
+}
+
+async fn probe_unless_paused(
     containers: &Arc<Containers>,
     id: &ContainerId,
     monitor: &HealthMonitor,
     clock: Clock,
 ) -> Option<Probe> {
-    let mut paused = std::pin::pin!(containers.pause_changed(id, false));
-    tokio::select! {
-        biased;
-        () = &mut paused => return None,
-        () = tokio::time::sleep_until(clock.instant(monitor.next_probe_at())) => {}
-    }
+    let paused = containers.pause_changed(id, false);
     let started_at = clock.now();
     let (containers, id, check) = (containers.clone(), id.clone(), monitor.check().clone());
     let mut probing = Box::pin(async move { probe(&containers, &id, &check).await });

@@ -23,6 +23,7 @@ use wharfie_runtime::spec;
 use wharfie_runtime::spec::ImageDefaults;
 use wharfie_runtime::{ContainerError, Phase};
 
+use super::connections::Listeners;
 use super::prepare::{etc_files, hostname};
 use super::{LinuxHost, RunningContainer, has_namespaces};
 
@@ -130,15 +131,20 @@ impl LinuxHost {
                     );
                 }
                 self.forget_health(&task.container).await;
-                let health = self.register(run, &defaults, pid, started_at, None);
+                let listeners = self.listeners(run, Some(&image), pid);
+                let health = self.register(run, &defaults, listeners.clone(), started_at, None);
                 self.balance_again(run, pid).await;
-                self.wait_until_listening(run, &image, pid).await;
+                let is_ready = health.is_some() || self.is_ready_soon(run, listeners).await;
                 Ok(Done::Started {
                     pid,
                     started_at,
                     ports,
                     health,
-                    hooks: Hooks::after_start_of(task),
+                    hooks: if is_ready {
+                        Hooks::after_start_of(task)
+                    } else {
+                        Hooks::AfterStart
+                    },
                     namespaces: namespaces_of(pid),
                     networks: self.networks_of(&task.container),
                     borrowed_volumes,
@@ -328,6 +334,7 @@ impl LinuxHost {
             };
         }
         let own = self.own_image(id).await?;
+        let listeners = self.listeners(run, own.as_deref(), pid);
         let defaults = match own.map_or_else(|| self.image_of_spec(run), Ok) {
             Ok(image) => Self::image_defaults(&image),
             // A missing image does not affect the running container.
@@ -342,7 +349,7 @@ impl LinuxHost {
             None
         });
         let last = self.last_health(id).await;
-        let health = self.register(run, &defaults, pid, started_at, last);
+        let health = self.register(run, &defaults, listeners, started_at, last);
         self.balance_again(run, pid).await;
         Ok(Done::Started {
             pid,
@@ -362,18 +369,23 @@ impl LinuxHost {
         &self,
         run: &Run,
         defaults: &ImageDefaults,
-        pid: u32,
+        listeners: Listeners,
         started_at: Timestamp,
         last: Option<HealthRecord>,
     ) -> Option<Health> {
-        let watched = spec::effective_healthcheck(defaults, &run.task.spec).map(|check| {
+        let pid = listeners.pid;
+        let watched = spec::effective_healthcheck(defaults, &run.task.spec).map(|mut check| {
+            // Docker's clients get Docker's timing.
+            check.allows_early_probes &= !run.task.is_standalone;
             let clock = self.drivers.clock;
             // The start is in the future if the system clock has been set back since.
             let started_at = clock.time_of(started_at).min(clock.now());
             let monitor = HealthMonitor::new(check, started_at);
             match last {
-                Some(last) => self.watch_health(run, monitor.resume(&last.health), last.probes),
-                None => self.watch_health(run, monitor, Vec::new()),
+                Some(last) => {
+                    self.watch_health(run, monitor.resume(&last.health), last.probes, listeners)
+                }
+                None => self.watch_health(run, monitor, Vec::new(), listeners),
             }
         });
         let (probe, health) = watched.unzip();

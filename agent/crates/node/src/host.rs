@@ -133,7 +133,7 @@ pub enum Hooks {
     /// No command is due.
     #[default]
     Idle,
-    /// The container has started, and `post_start` commands are still to run.
+    /// The container has started, and `post_start` commands are still to run, or its ports are not ready.
     AfterStart,
     /// A `post_start` command has failed, for this reason: the container must be stopped.
     Failed(String),

@@ -8,7 +8,7 @@ use wharfie_model::fencing::LEASE_EXPIRED;
 use wharfie_model::id::ContainerId;
 use wharfie_model::join::Namespace;
 use wharfie_model::run::Exit;
-use wharfie_model::task::{DesiredState, Fault, TaskState, TaskStatus};
+use wharfie_model::task::{DRAINING, DesiredState, Fault, TaskState, TaskStatus};
 use wharfie_model::time::Timestamp;
 
 use crate::host::{ContainerPhase, Draining, Hooks, HostContainer, Observed, Op};
@@ -97,7 +97,7 @@ pub fn status(
             && (has_stale_namespace(task, own, observed) || has_stale_volumes(task, own, observed));
     let is_draining = |draining: &Draining| task.is_draining() && !draining.is_over;
     if status.state == TaskState::Running && own.draining.as_ref().is_some_and(is_draining) {
-        status.reason = "draining connections".to_owned();
+        status.reason = DRAINING.to_owned();
     }
     if activity == Activity::PreStop {
         status.reason = "running pre_stop hooks".to_owned();
@@ -198,7 +198,11 @@ fn of_phase(
             Some(TaskStatus::new(TaskState::Ready, now, reason))
         }
         ContainerPhase::Running { .. } if matches!(own.hooks, Hooks::AfterStart) => {
-            let reason = "running post_start hooks";
+            let reason = if task.spec.post_start.is_empty() {
+                "waiting for its ports to accept connections"
+            } else {
+                "running post_start hooks"
+            };
             Some(TaskStatus::new(TaskState::Starting, now, reason))
         }
         ContainerPhase::Running { .. } if let Hooks::Failed(reason) = &own.hooks => {

@@ -9,6 +9,8 @@
 //! success ends both. The caller runs the probes, and this module only sees their results and
 //! times.
 //!
+//! Between the scheduled probes, a `Starting` container may get *early probes*, of which only a success counts.
+//!
 //! Source: moby `daemon/health.go`.
 
 use std::collections::VecDeque;
@@ -23,6 +25,9 @@ const MAX_KEPT_PROBES: usize = 5;
 
 /// Maximum length of probe output that is kept, as in Docker.
 pub(crate) const MAX_PROBE_OUTPUT_BYTES: usize = 4096;
+
+const MIN_EARLY_INTERVAL: Duration = Duration::from_millis(50);
+const MAX_EARLY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A health check with a value for each setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,6 +44,8 @@ pub struct HealthCheck {
     pub start_period: Duration,
     /// Replaces `interval` during the start period.
     pub start_interval: Duration,
+    /// False if the user has chosen the interval for the start.
+    pub allows_early_probes: bool,
 }
 
 /// A finished probe.
@@ -89,6 +96,7 @@ pub struct HealthMonitor {
     failing_streak: u32,
     recent: VecDeque<Probe>,
     paused_at: Option<Timestamp>,
+    healthy_after: Option<Duration>,
 }
 
 impl HealthMonitor {
@@ -102,6 +110,7 @@ impl HealthMonitor {
             failing_streak: 0,
             recent: VecDeque::new(),
             paused_at: None,
+            healthy_after: None,
         }
     }
 
@@ -110,6 +119,7 @@ impl HealthMonitor {
     pub fn resume(mut self, last: &Health) -> Self {
         self.status = last.status;
         self.failing_streak = last.failing_streak;
+        self.healthy_after = last.healthy_after;
         self
     }
 
@@ -130,6 +140,28 @@ impl HealthMonitor {
             self.check.interval
         };
         from.plus(interval)
+    }
+
+    /// Returns the time of the next early probe, unless a scheduled one comes first. The pauses grow with the
+    /// container's age, so they delay its readiness by at most a fifth.
+    pub fn next_early_probe_at(&self, now: Timestamp) -> Option<Timestamp> {
+        let at = now
+            .plus((now.since(self.started_at) / 5).clamp(MIN_EARLY_INTERVAL, MAX_EARLY_INTERVAL));
+        (self.check.allows_early_probes
+            && self.status == HealthStatus::Starting
+            && at < self.next_probe_at())
+        .then_some(at)
+    }
+
+    /// Takes note of an early probe. Returns true if it counts, and must be [recorded](Self::record_probe).
+    pub fn accept_early_probe(&mut self, probe: &Probe) -> bool {
+        if probe.outcome == ProbeOutcome::Exited(0) {
+            self.healthy_after = Some(probe.finished_at.since(self.started_at));
+            return true;
+        }
+        // Probes that hang would keep delaying the scheduled ones.
+        self.check.allows_early_probes &= probe.outcome != ProbeOutcome::TimedOut;
+        false
     }
 
     /// Updates the health with a finished probe.
@@ -169,6 +201,7 @@ impl HealthMonitor {
             retries: self.check.retries,
             last_probe: self.recent.back().map(|probe| probe.summary(&self.check)),
             is_paused: self.paused_at.is_some(),
+            healthy_after: self.healthy_after,
         }
     }
 

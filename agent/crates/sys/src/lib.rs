@@ -44,6 +44,7 @@ pub mod packet;
 pub mod proc;
 pub mod rolling_log;
 pub mod tasks;
+pub mod tcp_diag;
 pub mod time_format;
 pub mod tls_files;
 pub mod tree;

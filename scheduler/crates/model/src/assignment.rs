@@ -117,6 +117,9 @@ pub struct AssignedTask {
     /// if the node has none.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub adopts_volumes: bool,
+    /// Whether another service joins its network namespace, and may be the one that listens on its ports.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_network_sidecars: bool,
     /// Whether a restored backup records anonymous volumes for the container on this node. The
     /// container fails if they are gone.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

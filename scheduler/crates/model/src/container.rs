@@ -194,6 +194,26 @@ impl ContainerSpec {
         }
     }
 
+    /// Returns the container's published and exposed TCP ports, including those of its image, such as `80/tcp`.
+    pub fn tcp_ports<'a>(
+        &'a self,
+        of_image: impl IntoIterator<Item = &'a String>,
+    ) -> std::collections::BTreeSet<u16> {
+        let exposed = self.expose.iter().chain(of_image).filter_map(|text| {
+            let text = text.trim_end_matches("/tcp");
+            let (first, last) = text.split_once('-').unwrap_or((text, text));
+            Some(first.parse().ok()?..=last.parse::<u16>().ok()?)
+        });
+        let published = self
+            .ports
+            .iter()
+            .filter(|port| port.protocol == Protocol::Tcp);
+        exposed
+            .flatten()
+            .chain(published.map(|port| port.target))
+            .collect()
+    }
+
     /// Returns the key of the spec's image in
     /// [`StackRecord::images`](super::stack::StackRecord::images): the name and the platform.
     pub fn image_key(&self) -> String {

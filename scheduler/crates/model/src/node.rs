@@ -48,6 +48,9 @@ pub struct NodeDescription {
     /// Whether the node's release has run leases and the backup repository.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub supports_failover: bool,
+    /// Whether the node's release can pull images ahead of a deployment, and report its disk usage.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub supports_prefetch: bool,
 }
 
 /// Subnets with a prefix length of `size` within `base`.

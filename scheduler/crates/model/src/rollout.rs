@@ -36,6 +36,9 @@ pub struct Rollout {
     /// this determines which tasks are older.
     #[serde(default)]
     pub tasks_before: u64,
+    /// The number of the last task before a rollback of the stack's data. No failed update falls back on such a task.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub data_restored_after: Option<u64>,
     pub ended_at: Option<Timestamp>,
     /// The version that a rollback returns to: the last completed version before the current one,
     /// or otherwise an older version that has served. Its spec is among the service's versions.
@@ -256,10 +259,10 @@ impl Rollout {
 pub const MIN_RUN: Duration = Duration::from_secs(1);
 
 /// Returns how long a container must serve to be considered good if the user has not configured it.
-/// A container with a health check has already been vetted by that check.
+/// A health check vouches for a container, but an early probe does not vouch for its first second.
 pub fn min_run(task: &Task) -> Duration {
-    match task.status.health {
-        Some(_) => Duration::ZERO,
-        None => MIN_RUN,
+    match &task.status.health {
+        Some(health) if health.healthy_after.is_none() => Duration::ZERO,
+        Some(_) | None => MIN_RUN,
     }
 }

@@ -163,6 +163,9 @@ pub enum DesiredState {
     Remove,
 }
 
+/// The reason in the status of a container that waits for its connections to close.
+pub const DRAINING: &str = "draining connections";
+
 /// The default of [`StopRequest::drain`].
 pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -365,6 +368,9 @@ pub struct Health {
     /// The container is paused: no probe runs, and the other fields stay as they are.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_paused: bool,
+    /// The time from the container's start to its first success, if that was an early probe.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub healthy_after: Option<Duration>,
 }
 
 impl Health {

@@ -371,7 +371,25 @@ pub(super) fn proven_at(state: &State, service: &Service, new: &Task, now: Times
     if service.rollout.phase == RolloutPhase::Deploying {
         return since;
     }
-    since.plus(service.monitor(new))
+    let until = since.plus(service.monitor(new));
+    if until > now && is_version_proven(state, service, new, now) {
+        since
+    } else {
+        until
+    }
+}
+
+/// Returns whether a healthy container need not outlive its first second, because another one of its
+/// version has.
+fn is_version_proven(state: &State, service: &Service, new: &Task, now: Timestamp) -> bool {
+    let is_default = service.has_automatic_update() && service.spec.policy.min_healthy.is_none();
+    let has_outlived = |task: &Arc<Task>| {
+        task.version == new.version
+            && task.id < new.id
+            && slot::takes_requests(state, task)
+            && task.status.at.plus(service.monitor(task)) <= now
+    };
+    is_default && new.status.health.is_some() && state.service_tasks(&service.id).any(has_outlived)
 }
 
 /// Returns a container's node, if its reports decide the outcome of an update or a rollback.

@@ -31,6 +31,7 @@ pub fn task(id: &str, desired: DesiredState) -> AssignedTask {
         joins: BTreeMap::new(),
         existing_paths: BTreeSet::new(),
         adopts_volumes: false,
+        has_network_sidecars: false,
         had_anonymous_volumes: false,
         is_held: false,
         autonomy: Default::default(),

@@ -12,6 +12,7 @@ fn check(start_period: u64, shorthand: &str, expected: &str) {
             timeout: 30 * second,
             retries: 3,
             start_period: Duration::from_secs(start_period),
+            allows_early_probes: true,
             start_interval: 5 * second,
         },
         Timestamp::from_nanos(1_000_000_000_000),
@@ -99,6 +100,7 @@ fn summarizes_the_last_probe_in_one_line() {
         timeout: Duration::from_secs(3),
         retries: 1,
         start_period: Duration::ZERO,
+        allows_early_probes: true,
         start_interval: Duration::from_secs(5),
     };
     let mut monitor = HealthMonitor::new(check, Timestamp::EPOCH);

@@ -47,6 +47,7 @@ pub fn effective_healthcheck(
         retries: retries(ours).or_else(|| retries(theirs)).unwrap_or(3),
         start_period: duration(|check| check.start_period, 0),
         start_interval: duration(|check| check.start_interval, 5),
+        allows_early_probes: duration(|check| check.start_interval, 0).is_zero(),
     })
 }
 

@@ -1,0 +1,223 @@
+//! Decides when a container without a health check can take connections.
+//!
+//! A declared port is no promise: a worker often shares its image with a server. So a container is held
+//! back only for the ports on which another container of its service accepts connections.
+//!
+//! ```text
+//! start ─► listens on all declared ports ─────────────────────────────────► ready
+//!            └─ no ─► the others accept on none of the rest ──────────────► ready
+//!                        └─ they do ─► `Starting` until it listens there ─► ready
+//! ```
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::net::TcpSocket;
+use tokio::time::{Instant, sleep, timeout};
+use tracing::warn;
+use wharfie_model::assignment::VirtualAddress;
+use wharfie_model::container::Protocol;
+use wharfie_model::id::TaskId;
+use wharfie_node::host::Run;
+use wharfie_sys::namespace::NetworkNamespace;
+
+use crate::connections::{Listeners, listening_ports};
+use crate::{LinuxHost, has_namespaces};
+
+/// How long a start waits for a first port before the other containers are asked.
+const LISTEN_TIMEOUT: Duration = Duration::from_secs(1);
+/// The limit for a container that replaces none: it may be a standby. An update has its own deadline.
+const STANDBY_TIMEOUT: Duration = Duration::from_secs(60);
+/// The limit for further ports that are not published: the new version may have dropped them.
+const OTHER_PORTS_TIMEOUT: Duration = Duration::from_secs(15);
+/// Allows for one lost SYN.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
+const MAX_ASKED_CONTAINERS: usize = 3;
+const MAX_ASKED_PORTS: usize = 16;
+/// The file with a task and the ports that it waits for, from which a restarted agent continues.
+const RECORD: &str = "awaited_ports";
+
+impl LinuxHost {
+    /// Waits briefly for a container that has just started. Returns false if it needs [`Self::wait_until_ready`].
+    pub(super) async fn is_ready_soon(
+        &self,
+        run: &Run,
+        Listeners { pid, ports }: Listeners,
+    ) -> bool {
+        let others = other_containers(run);
+        // The first container of a single-replica service takes no connections away from another one.
+        let is_balanced = run.task.uses_ingress
+            || !others.is_empty()
+            || own_services(run).any(|it| !it.is_single);
+        if ports.is_empty() || !is_balanced || run.task.interfaces.is_empty() {
+            return true;
+        }
+        let listening = wait_for(pid, LISTEN_TIMEOUT, |listening| !listening.is_empty()).await;
+        let missing = &ports - &listening;
+        // A sidecar that serves the ports joins only a running container.
+        if missing.is_empty() || others.is_empty() || run.task.has_network_sidecars {
+            return true;
+        }
+        let recorded = async {
+            let former = |port: &u16| self.former_target(run, *port).unwrap_or(*port);
+            let accepted = accepted_ports(
+                pid,
+                &others,
+                &missing
+                    .iter()
+                    .flat_map(|port| [*port, former(port)])
+                    .collect(),
+            )
+            .await?;
+            let awaited = Vec::from_iter(
+                missing
+                    .iter()
+                    .filter(|port| accepted.contains(port) || accepted.contains(&former(port))),
+            );
+            if !awaited.is_empty() {
+                tokio::fs::write(
+                    self.record_path(run),
+                    serde_json::to_vec(&(&run.task.id, &awaited))?,
+                )
+                .await?;
+            }
+            io::Result::Ok(awaited.is_empty())
+        };
+        recorded.await.unwrap_or_else(|error| {
+            if has_namespaces(pid) {
+                warn!(%error, "cannot wait for the ports of a container");
+            }
+            true
+        })
+    }
+
+    /// Returns the container port that the same host port leads to until this version takes it over.
+    fn former_target(&self, run: &Run, target: u16) -> Option<u16> {
+        let own = run
+            .task
+            .spec
+            .ports
+            .iter()
+            .find(|it| it.target == target && it.protocol == Protocol::Tcp)?;
+        let assignment = self.announced_tx.borrow();
+        Some(
+            assignment
+                .published
+                .iter()
+                .find(|it| Some(it.port) == own.ingress_port() && it.protocol == Protocol::Tcp)?
+                .target,
+        )
+    }
+
+    pub(super) async fn wait_until_ready(&self, run: &Run) {
+        let pid = self.running().get(&run.task.container).map(|it| it.pid);
+        let Some((pid, awaited)) = pid.zip(self.awaited_ports(run).await) else {
+            return;
+        };
+        let is_update = run.task.replaces.is_some() && run.task.restarts == 0;
+        let limit = if is_update {
+            Duration::MAX
+        } else {
+            STANDBY_TIMEOUT
+        };
+        let published = &awaited & &run.task.spec.ports.iter().map(|port| port.target).collect();
+        let has_begun =
+            |listening: &BTreeSet<u16>| !listening.is_empty() && listening.is_superset(&published);
+        if has_begun(&wait_for(pid, limit, has_begun).await) {
+            wait_for(pid, OTHER_PORTS_TIMEOUT, |listening| {
+                listening.is_superset(&awaited)
+            })
+            .await;
+        }
+    }
+
+    pub(super) async fn awaited_ports(&self, run: &Run) -> Option<BTreeSet<u16>> {
+        // Most runs have no record.
+        let record = tokio::fs::read(self.record_path(run)).await.ok()?;
+        let (task, ports): (TaskId, _) = serde_json::from_slice(&record).ok()?;
+        (task == run.task.id).then_some(ports)
+    }
+
+    fn record_path(&self, run: &Run) -> PathBuf {
+        self.drivers
+            .containers
+            .directory(&run.task.container)
+            .join(RECORD)
+    }
+}
+
+fn own_services(run: &Run) -> impl Iterator<Item = &VirtualAddress> {
+    let all = run
+        .networks
+        .iter()
+        .flat_map(|network| &network.virtual_addresses);
+    all.filter(|service| run.task.virtual_addresses.contains_key(&service.address))
+}
+
+fn other_containers(run: &Run) -> Vec<IpAddr> {
+    let backends = own_services(run).flat_map(|service| &service.backends);
+    let others = backends.filter(|backend| {
+        !run.task
+            .virtual_addresses
+            .values()
+            .any(|own| own == *backend)
+    });
+    others.take(MAX_ASKED_CONTAINERS).copied().collect()
+}
+
+/// Polls a container's ports until they are enough, the time is over, or it has exited. Returns them.
+async fn wait_for(
+    pid: u32,
+    limit: Duration,
+    are_enough: impl Fn(&BTreeSet<u16>) -> bool,
+) -> BTreeSet<u16> {
+    let started_at = Instant::now();
+    loop {
+        let listening = listening_ports(pid).await;
+        if are_enough(&listening) || started_at.elapsed() >= limit || !has_namespaces(pid) {
+            return listening;
+        }
+        // A small program listens within a few milliseconds.
+        sleep(
+            (started_at.elapsed() / 4).clamp(Duration::from_millis(2), Duration::from_millis(200)),
+        )
+        .await;
+    }
+}
+
+/// Returns the ports on which one of the hosts accepts a connection from a container.
+async fn accepted_ports(
+    pid: u32,
+    hosts: &[IpAddr],
+    ports: &BTreeSet<u16>,
+) -> io::Result<BTreeSet<u16>> {
+    let ports = ports.iter().take(MAX_ASKED_PORTS);
+    let targets = Vec::from_iter(
+        ports.flat_map(|port| hosts.iter().map(|host| SocketAddr::new(*host, *port))),
+    );
+    let open = |target: SocketAddr| {
+        Ok((
+            if target.is_ipv4() {
+                TcpSocket::new_v4()?
+            } else {
+                TcpSocket::new_v6()?
+            },
+            target,
+        ))
+    };
+    let sockets: Vec<_> = NetworkNamespace::of(pid)?
+        .run(move || targets.into_iter().map(open).collect())
+        .await?;
+    let attempts = sockets.into_iter().map(|(socket, target)| async move {
+        matches!(
+            timeout(CONNECT_TIMEOUT, socket.connect(target)).await,
+            Ok(Ok(_))
+        )
+        .then_some(target.port())
+    });
+    Ok(join_all(attempts).await.into_iter().flatten().collect())
+}

@@ -1,0 +1,97 @@
+//! Tests when a new container counts as ready, and when an old one may stop.
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+
+use crate::support::cluster::secs;
+use crate::support::{Host, eventually};
+
+fn file(script: &str, more: &str) -> String {
+    format!(
+        "services: {{web: {{image: 'busybox:1.35', init: true, command: [sh, -c, '{script}'], {more}}}}}"
+    )
+}
+
+#[test]
+fn early_probes_never_count_as_failures_and_do_not_vouch_for_the_first_second() {
+    let host = Host::new();
+    let check = "healthcheck: {test: test -e /up, interval: 1h, retries: 1}";
+    host.compose(
+        "app",
+        &file("sleep 2; touch /up; sleep 9999", check),
+        "up -d --wait",
+    )
+    .succeeds();
+    let before = host.wharfie("-p app ps -q").stdout;
+    host.compose("app", &file("touch /up; sleep 0.4; exit 1", check), "up -d")
+        .fails_with(1);
+    assert_eq!(host.wharfie("-p app ps -q").stdout, before);
+    host.wharfie("-p app down -t0").succeeds();
+}
+
+#[test]
+fn an_early_probe_does_not_take_a_temporary_server_for_the_real_one() {
+    let host = Host::new();
+    let text = file(
+        "httpd -p 127.0.0.1:81; sleep 3; touch /real; httpd -f",
+        "expose: [80], healthcheck: {test: 'true', interval: 1h}",
+    );
+    host.compose("app", &text, "up -d --wait").succeeds();
+    host.exec("app", "web", "test -e /real").succeeds();
+    host.wharfie("-p app down -t0").succeeds();
+}
+
+#[test]
+fn a_slow_server_without_a_health_check_is_updated_without_an_outage() {
+    let host = Host::new();
+    let up = |seconds: u32, port: u16| {
+        host.compose(
+            "app",
+            &file(
+                &format!("sleep {seconds}; httpd -f -h /etc -p {port}"),
+                &format!("ports: ['8080:{port}', '8099:99']"),
+            ),
+            "up -d",
+        )
+        .succeeds()
+    };
+    let request = || host.get("http://127.0.0.1:8080/hostname");
+    up(0, 80);
+    eventually("the first version serves", request);
+    for port in [80, 81] {
+        std::thread::scope(|scope| {
+            let update = scope.spawn(|| up(6, port).says("waiting for its ports"));
+            while !update.is_finished() {
+                request().unwrap();
+            }
+        });
+        request().unwrap();
+    }
+    host.wharfie("-p app down -t0").succeeds();
+}
+
+#[test]
+fn a_connection_that_is_in_use_holds_an_update_and_the_progress_says_so() {
+    let host = Host::new();
+    let up = |script: &str| {
+        host.compose(
+            "app",
+            &file(script, "ports: ['8080:80'], x-wharfie: {drain_timeout: 1m}"),
+            "up -d",
+        )
+        .succeeds()
+    };
+    up("httpd -f -h /etc");
+    eventually("it serves", || host.get("http://127.0.0.1:8080/hostname"));
+    let mut connection = host.inside(|| TcpStream::connect("127.0.0.1:8080").unwrap());
+    connection.write_all(b"GET /hostname HTTP/1.0\r\n").unwrap();
+    std::thread::scope(|scope| {
+        scope.spawn(|| up("true; httpd -f -h /etc").says("Draining"));
+        std::thread::sleep(secs(10));
+        connection.write_all(b"\r\n").unwrap();
+        let mut response = String::new();
+        connection.read_to_string(&mut response).unwrap();
+        assert!(response.contains("200 OK"), "{response}");
+    });
+    host.wharfie("-p app down -t0").succeeds();
+}
