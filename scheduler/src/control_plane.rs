@@ -777,6 +777,13 @@ fn read_state(bytes: &[u8]) -> Option<State> {
 
 /// Executes one command on the draft.
 pub(crate) fn execute(draft: &mut Draft<'_>, command: Command) -> Result<Reply, CommandError> {
+    let abandoned = fencing::abandoned_replicas(draft.state());
+    let reply = dispatch(draft, command)?;
+    fencing::check_still_replicas(draft.state(), &abandoned)?;
+    Ok(reply)
+}
+
+fn dispatch(draft: &mut Draft<'_>, command: Command) -> Result<Reply, CommandError> {
     match command {
         Command::Deploy { stack, options } => deploy::deploy(draft, stack, &options),
         Command::EnsureResources { stack, service } => {
@@ -817,13 +824,22 @@ pub(crate) fn execute(draft: &mut Draft<'_>, command: Command) -> Result<Reply, 
             services,
             to: None,
             by,
+            with_data: false,
         } if !services.is_empty() => services::roll_back(draft, &stack, &services, by),
         Command::RollBack {
             stack,
             services,
             to,
             by,
-        } => history::roll_back(draft, &stack, &services, to, &by),
+            with_data,
+        } => {
+            let last_task = draft.phase_start().tasks_before;
+            let reply = history::roll_back(draft, &stack, &services, to, &by)?;
+            if with_data {
+                crate::backups::before_update::retire_undone_versions(draft, &stack, last_task);
+            }
+            Ok(reply)
+        }
         Command::ScaleServices {
             stack,
             services,

@@ -178,6 +178,13 @@ pub struct ResourcePlan {
 }
 
 impl Plan {
+    /// Returns whether running containers are replaced or removed.
+    pub fn stops_containers(&self) -> bool {
+        self.services.iter().any(|it| {
+            it.containers_before > 0 && matches!(it.action, Action::Replace | Action::Remove)
+        })
+    }
+
     pub fn has_changes(&self) -> bool {
         let is_change = |service: &ServicePlan| {
             service.restart.is_some()

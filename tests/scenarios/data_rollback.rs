@@ -112,3 +112,59 @@ volumes:
         .says("Restored volume data1");
     host.wharfie("-p shop down -v").succeeds();
 }
+
+/// Deploys two versions that record their starts. The first needs the directory `first`, without a file `broken`.
+fn deploy_two_versions(host: &Host, more: &str) {
+    let directory = host.path("first");
+    fs::create_dir_all(&directory).unwrap();
+    let bind = format!(
+        "{{type: bind, source: {}, target: /first, read_only: true, bind: {{create_host_path: false}}}}",
+        directory.display()
+    );
+    for (version, bind) in [("v1", bind.as_str()), ("v2", "")] {
+        host.import_with("127.0.0.1:1/app", &[("etc/version", "0:0 755", version)]);
+        let file = format!(
+            "services:
+  app: {{image: '127.0.0.1:1/app', init: true, volumes: ['data:/data', {bind}], {more}
+    command: sh -c 'cat /etc/version >>/data/starts; test ! -e /first/broken && sleep 1000'}}
+volumes: {{data: {{x-wharfie: {{snapshot: before-update}}}}}}"
+        );
+        host.compose("shop", &file, "up -d --wait").succeeds();
+    }
+}
+
+fn starts(host: &Host) -> String {
+    host.wharfie("container run --rm -v shop_data:/data busybox:1.35 cat /data/starts")
+        .succeeds()
+        .stdout
+}
+
+#[test]
+fn no_data_is_discarded_for_a_version_whose_image_is_gone() {
+    let host = Host::new();
+    deploy_two_versions(&host, "");
+    host.wharfie("image prune -af").succeeds();
+    host.wharfie("-p shop rollback --with-data -y")
+        .fails_with(1)
+        .says("load it first")
+        .never_says("Stopped");
+    host.exec("shop", "app", "cat /data/starts").says("v1v2");
+    host.wharfie("-p shop down -v").succeeds();
+}
+
+#[test]
+fn the_undone_version_never_runs_on_the_restored_data() {
+    let host = Host::new();
+    let automatic = "deploy: {update_config: {failure_action: rollback, monitor: 3s}},";
+    for (more, damage) in [("", "rmdir first"), (automatic, "touch first/broken")] {
+        deploy_two_versions(&host, more);
+        host.shell(&format!("cd {} && {damage}", host.path("").display()))
+            .succeeds();
+        host.wharfie("-p shop rollback --with-data -y")
+            .fails_with(1)
+            .says("Restored");
+        host.wharfie("-p shop start");
+        assert!(!starts(&host).contains("v2"), "{damage}");
+        host.wharfie("-p shop down -v").succeeds();
+    }
+}

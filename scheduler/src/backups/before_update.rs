@@ -128,6 +128,7 @@ pub fn rollback_target(
         services: Vec::new(),
         to,
         by: String::new(),
+        with_data: false,
     };
     let (after, deployment) = match preview(state, command) {
         Ok((after, Reply::RolledBack { deployment, .. })) => (after, deployment),
@@ -187,6 +188,19 @@ fn check_complete(after: &State, undone: &Deployment) -> Result<(), CommandError
         }
     }
     Ok(())
+}
+
+/// Leaves the services of a stack no way back to the versions whose data has been discarded.
+pub(crate) fn retire_undone_versions(draft: &mut Draft<'_>, stack: &str, last_task: u64) {
+    let changing = draft
+        .state()
+        .stack_services(stack)
+        .filter(|it| !it.rollout.is_finished());
+    for mut service in Vec::from_iter(changing.cloned()) {
+        let rollout = &mut Arc::make_mut(&mut service).rollout;
+        (rollout.previous, rollout.data_restored_after) = (None, Some(last_task));
+        draft.push(Change::SetService(service));
+    }
 }
 
 /// Forgets the snapshots of a volume that moves. Its former node deletes them.

@@ -94,6 +94,9 @@ pub enum Command {
         to: Option<u64>,
         /// As in [`DeployOptions::by`].
         by: String,
+        /// The volumes have been restored, so the undone versions must not run again if the rollback fails.
+        #[serde(default)]
+        with_data: bool,
     },
     /// Changes the number of containers without the Compose file.
     ScaleServices {

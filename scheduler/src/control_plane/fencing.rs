@@ -8,14 +8,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use wharfie_model::fencing::{Fence, LEASE_WAIT};
+use wharfie_model::fencing::{Fence, LEASE_WAIT, NodeLossPolicy};
 use wharfie_model::id::NodeId;
 use wharfie_model::node::{Node, NodeState, NodeStatus};
+use wharfie_model::task::{Task, TaskState};
 use wharfie_model::time::Timestamp;
 
 use super::{CommandError, Reply, find_node};
 use crate::raft::TICK;
-use crate::reconcile::data::awaited;
+use crate::reconcile::data::{awaited, shared};
 use crate::reconcile::fencing;
 use crate::state::{Change, Draft, State};
 
@@ -108,6 +109,45 @@ pub(super) fn check_removal(state: &State, node: &Node) -> Result<(), CommandErr
         ),
         remedy: format!(
             "Run `wharfie node drain --wait {name}` first. If the host is off, run `wharfie node fence {name}` instead."
+        ),
+    })
+}
+
+/// Returns the containers that were given up without a fence because they were not single writers.
+pub(super) fn abandoned_replicas(state: &State) -> Vec<Arc<Task>> {
+    let tasks = state
+        .unavailable_nodes()
+        .flat_map(|node| state.node_tasks(node));
+    tasks
+        .filter(|it| {
+            it.status.state == TaskState::Orphaned
+                && !fencing::is_fenced(state, it, NodeLossPolicy::Replace)
+                && !shared::is_single_writer(state, it)
+        })
+        .cloned()
+        .collect()
+}
+
+/// Refuses a command that turns a service into a single writer while abandoned replicas may still be writing.
+pub(super) fn check_still_replicas(
+    state: &State,
+    abandoned: &[Arc<Task>],
+) -> Result<(), CommandError> {
+    let mut writers = abandoned
+        .iter()
+        .filter(|task| shared::is_single_writer(state, task));
+    let Some((task, node)) =
+        writers.find_map(|task| Some((task, state.nodes.get(task.node.as_ref()?)?.name())))
+    else {
+        return Ok(());
+    };
+    Err(CommandError::DataProtection {
+        problem: format!(
+            "container {} may still be writing on node {node}, so its service cannot be reduced to one writer or none",
+            task.name
+        ),
+        remedy: format!(
+            "Wait for the node to return. If the host is off, run `wharfie node fence {node}` first."
         ),
     })
 }

@@ -141,6 +141,7 @@ fn step(draft: &Draft<'_>, service: &Service, task: &Arc<Task>, ends: bool) -> O
                 retries: 1,
                 last_probe: None,
                 is_paused: false,
+                healthy_after: None,
             }));
         }
         Some(Change::Observe(task.id.clone(), Box::new(status)))

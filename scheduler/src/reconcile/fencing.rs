@@ -38,7 +38,7 @@ pub fn policy(state: &State, task: &Task) -> Option<NodeLossPolicy> {
     }
 }
 
-/// Returns the autonomy of a run that has just been placed.
+/// Returns the autonomy that a run gets if it is placed now.
 pub(super) fn autonomy(state: &State, task: &Task) -> Autonomy {
     let has_leases = || node_of(state, task).is_some_and(|it| it.description.supports_failover);
     match policy(state, task).or_else(|| future_policy(state, task)) {

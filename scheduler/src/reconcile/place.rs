@@ -636,7 +636,7 @@ pub(crate) fn must_move(state: &State, service: &Service, spec: &ServiceSpec, ta
 }
 
 /// Returns whether a service's constraints or platform exclude a node.
-pub(crate) fn violates_constraints(spec: &ServiceSpec, node: &Node) -> bool {
+pub fn violates_constraints(spec: &ServiceSpec, node: &Node) -> bool {
     Filter::new(spec, &[]).is_ok_and(|filter| filter.unsuitable(node).is_some())
 }
 

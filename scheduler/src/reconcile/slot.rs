@@ -474,6 +474,7 @@ pub fn current<'a>(state: &'a State, service: &Service, slot: u32) -> Option<&'a
             && task.version != service.version
             && task.desired != DesiredState::Remove
             && is_latest_run(state, task)
+            && Some(task.id.number()) > service.rollout.data_restored_after
             && may_serve
     };
     // A superseded update may have left a container that was only prepared.

@@ -152,6 +152,7 @@ fn task(name: &str, number: usize, words: &str) -> Task {
                     retries: 3,
                     last_probe: None,
                     is_paused: false,
+                    healthy_after: None,
                 }));
             }
             Some(_) => unreachable!("{word}"),

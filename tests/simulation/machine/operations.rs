@@ -261,6 +261,7 @@ fn starting() -> Health {
         retries: 3,
         last_probe: None,
         is_paused: false,
+        healthy_after: None,
     }
 }
 

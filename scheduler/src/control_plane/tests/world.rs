@@ -397,6 +397,7 @@ fn health_of(status: HealthStatus) -> Health {
         retries: 3,
         last_probe: failing.then(|| "connection refused".into()),
         is_paused: false,
+        healthy_after: None,
     }
 }
 
@@ -407,6 +408,7 @@ pub(crate) fn rollback_of(services: &[&str], to: Option<u64>) -> Command {
         services: services.iter().map(|name| (*name).to_owned()).collect(),
         to,
         by: "ann@n1".into(),
+        with_data: false,
     }
 }
 

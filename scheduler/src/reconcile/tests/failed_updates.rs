@@ -983,5 +983,6 @@ pub(super) fn unhealthy() -> Health {
         retries: 3,
         last_probe: None,
         is_paused: false,
+        healthy_after: None,
     }
 }

@@ -242,6 +242,31 @@ fn the_last_of_several_replicas_is_protected_like_any_single_writer() {
     }
 }
 
+#[test]
+fn replicas_cannot_become_a_single_writer_while_a_lost_one_may_be_writing() {
+    for policy in [None, Some(NodeLossPolicy::Replace)] {
+        let scale = |replicas: u32| deployment(&format!("db v1 x{replicas} volume data"), policy);
+        let mut fleet = Fleet::new("n1\nn2\nn3");
+        fleet.command(scale(3)).unwrap();
+        fleet.run(20);
+        fleet.down("n1");
+        fleet.run(3600);
+        fleet.command(scale(2)).unwrap();
+        fleet
+            .command(deployment("db v2 x2 volume data", policy))
+            .unwrap();
+        fleet.run(60);
+        for replicas in [0, 1] {
+            let error = fleet.command(scale(replicas)).unwrap_err().to_string();
+            assert!(error.contains("may still be writing on node n1"), "{error}");
+        }
+        fleet
+            .command(Command::FenceNode { node: "n1".into() })
+            .unwrap();
+        fleet.command(scale(1)).unwrap();
+    }
+}
+
 fn policies() -> impl Strategy<Value = Option<NodeLossPolicy>> {
     select(vec![None, Some(NodeLossPolicy::Replace)])
 }

@@ -359,6 +359,7 @@ impl Fleet {
                 retries: 3,
                 last_probe: None,
                 is_paused: false,
+                healthy_after: None,
             };
             let status = TaskStatus {
                 started_at: Some(self.now),

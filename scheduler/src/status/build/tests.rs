@@ -172,6 +172,7 @@ fn task<'a>(
                     retries: 3,
                     last_probe: None,
                     is_paused: false,
+                    healthy_after: None,
                 }));
             }
             Some(_) => unreachable!("{word}"),

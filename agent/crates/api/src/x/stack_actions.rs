@@ -207,6 +207,7 @@ fn command(
             services: body.services,
             to: body.to,
             by,
+            with_data: body.with_data,
         },
         Action::PauseRollout => Command::PauseRollout {
             stack,

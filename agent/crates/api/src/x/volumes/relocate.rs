@@ -62,7 +62,12 @@ pub(in crate::x) async fn run(
         wait_for_cleanup(context, name, to).await;
     }
     check_lease(&context.state(), &names, to)?;
-    super::prefetch::images(context, &restarting(&context.state(), &names, to), to).await?;
+    super::prefetch::images(
+        context,
+        &volume_copies::moving_replicas(&context.state(), &names, to),
+        to,
+    )
+    .await?;
     let transfers = precopy(context, &from, to).await;
     // Another move is also the better explanation of a failure.
     check_sources(&context.state(), &request, &from, to)?;

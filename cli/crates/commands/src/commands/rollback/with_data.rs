@@ -39,6 +39,7 @@ pub(super) async fn run(context: &Context, to: Option<u64>, yes: bool) -> Comman
     let to = Some(plan.deployment);
     let request = ServicesRequest {
         to,
+        with_data: true,
         ..ServicesRequest::default()
     };
     let before = converge::status(&client, &names.name).await?;

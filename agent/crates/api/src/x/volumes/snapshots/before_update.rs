@@ -16,6 +16,7 @@ use wharfie_model::stack::Stack;
 use super::fetch::Fetched;
 use super::{node_name, refusal, take};
 use crate::error::EngineError;
+use crate::x::delivery::rollback;
 use crate::{Context, proxy};
 
 /// Returns the way in which a followed image is deployed.
@@ -70,6 +71,13 @@ pub(in crate::x) async fn restore(
 ) -> Result<DataRollback, EngineError> {
     let state = context.state();
     let target = before_update::rollback_target(&state, stack, request.to)?;
+    Box::pin(rollback::check_images(
+        context,
+        &state,
+        stack,
+        target.deployment,
+    ))
+    .await?;
     let (mut volumes, mut copies) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
     for (name, LocalSnapshot { node, at }) in &target.undone.snapshots {
         proxy::volume_target(context, &state, node, name)?;
@@ -87,6 +95,13 @@ pub(in crate::x) async fn restore(
         });
     }
     if !request.preview {
+        Box::pin(rollback::prefetch(
+            context,
+            &state,
+            stack,
+            target.deployment,
+        ))
+        .await?;
         let (names, mut fetched) = (
             Vec::from_iter(target.undone.snapshots.keys().cloned()),
             Vec::new(),
