@@ -203,6 +203,17 @@ impl Host {
         self.directory.path().join(name)
     }
 
+    /// Returns the bytes on disk below one of the host's [paths](Self::path).
+    pub(crate) fn disk_usage(&self, name: &str) -> u64 {
+        let ran = self.shell(&format!("du -sxB1 {}", self.path(name).display()));
+        ran.stdout
+            .split_whitespace()
+            .next()
+            .unwrap()
+            .parse()
+            .unwrap()
+    }
+
     pub(crate) fn socket(&self) -> String {
         format!("unix://{}", self.path("run/wharfie.sock").display())
     }

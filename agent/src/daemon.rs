@@ -304,6 +304,7 @@ async fn serve(
             clock,
             acme: config.acme.clone(),
             backup: config.backup.clone(),
+            image_gc: config.image_gc,
             membership,
             role,
             own_description,

@@ -18,6 +18,7 @@
 #registry-mirrors: [https://mirror.example.org]
 #insecure-registries: [registry.example.org:5000]
 #image-policy: [{images: "*", allow: always}]
+#image-gc: {high-threshold: 85, low-threshold: 80, min-age: 2m, max-age: 168h}
 
 # Networks: the address pools for automatic subnets, and the MTU.
 #default-address-pools: [{base: 10.200.0.0/16, size: 24}]

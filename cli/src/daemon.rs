@@ -131,6 +131,7 @@ fn config(options: DaemonOptions) -> Result<DaemonConfig, CliError> {
         labels: settings.labels,
         generic_resources: resources,
         backup: settings.backup,
+        image_gc: settings.image_gc,
         ui: settings.ui,
         read_only_socket: settings.read_only_socket,
     })

@@ -433,6 +433,20 @@ impl Cluster {
             .succeeds();
     }
 
+    /// Returns the bytes that each host has received and sent while `action` ran.
+    pub(crate) fn traffic(&self, action: impl FnOnce()) -> Vec<(u64, u64)> {
+        let read = |host: &Host| {
+            let table = fs::read_to_string(format!("/proc/{}/net/dev", host.pid())).unwrap();
+            let fields = Vec::from_iter(table.split_once("cable0:").unwrap().1.split_whitespace());
+            [0, 8].map(|index| fields[index].parse::<u64>().unwrap())
+        };
+        let before = Vec::from_iter(self.hosts.iter().map(read));
+        action();
+        let both = self.hosts.iter().map(read).zip(before);
+        both.map(|(after, before)| (after[0] - before[0], after[1] - before[1]))
+            .collect()
+    }
+
     pub(crate) fn speed_up(&self, index: usize) {
         self.hosts[index]
             .shell("tc qdisc del dev cable0 root")

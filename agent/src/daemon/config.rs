@@ -5,7 +5,8 @@ use std::path::PathBuf;
 
 use wharfie_cluster::acme::AcmeConfig;
 use wharfie_compose::settings::{
-    BackupSettings, ImageRule, MetricsSettings, RegistrySettings, UiSettings, Webhook,
+    BackupSettings, ImageGcSettings, ImageRule, MetricsSettings, RegistrySettings, UiSettings,
+    Webhook,
 };
 use wharfie_host::node_info::{self, GenericResources};
 use wharfie_model::container::ContainerDefaults;
@@ -56,6 +57,7 @@ pub struct DaemonConfig {
     pub generic_resources: GenericResources,
     /// Settings for periodic cluster backups.
     pub backup: Option<BackupSettings>,
+    pub image_gc: ImageGcSettings,
     /// The address of the web UI for browsers.
     pub ui: Option<UiSettings>,
     /// A socket for all users on this host, where a token grants read access.

@@ -26,7 +26,7 @@ use wharfie_cluster::peer::Identities;
 use wharfie_cluster::session::{self, SessionConfig};
 use wharfie_cluster::wireguard_keys::WireGuardKeyStore;
 use wharfie_cluster::{Membership, autolock, fence_command};
-use wharfie_compose::settings::{BackupSettings, MetricsSettings};
+use wharfie_compose::settings::{BackupSettings, ImageGcSettings, MetricsSettings};
 use wharfie_distribution::follow;
 use wharfie_distribution::registry::HostedRegistry;
 use wharfie_host::monitoring::Monitoring;
@@ -114,6 +114,7 @@ pub(super) struct TaskConfig {
     pub(super) clock: Clock,
     pub(super) acme: AcmeConfig,
     pub(super) backup: Option<BackupSettings>,
+    pub(super) image_gc: ImageGcSettings,
     pub(super) membership: Arc<Membership>,
     pub(super) role: NodeRole,
     pub(super) own_description: Arc<OwnDescription>,
@@ -230,6 +231,9 @@ impl Tasks {
         background.spawn(config.context.plugins.clone().run().boxed());
         background.spawn(fence_command::run(manager.clone()).boxed());
         background.spawn(wharfie_api::run_snapshots(config.context.clone()).boxed());
+        background
+            .spawn(wharfie_api::collect_images(config.context.clone(), config.image_gc).boxed());
+        background.spawn(wharfie_api::replicate_images(config.context.clone()).boxed());
         background
             .spawn(autolock::follow(config.context.key_file.clone(), manager.states()).boxed());
         if let Some(settings) = config.backup {

@@ -44,6 +44,7 @@ pub(super) fn table() -> Table<(Caller, usize), Probe> {
             post("Renew the leases of its own containers", "/peer/lease", "no no no yes yes no no no"),
             post("Ask which nodes have an image", "/peer/images/providers", "no no no yes yes no no no"),
             post("Ask whether a node may pull an image", "/peer/images/access", "no no no yes yes no no no"),
+            post("Ask whether an image is still needed", "/peer/images/needed", "no no no yes yes no no no"),
             get("Pull the image of its own task", "/peer/blobs/", "{own}", "no no no yes yes no yes yes"),
             get("Pull any other image", "/peer/blobs/", "{other}", "no no no no yes no no yes"),
             post("Resolve an image name", "/peer/images/resolve", "no no no no yes no no yes"),

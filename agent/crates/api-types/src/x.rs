@@ -6,6 +6,7 @@ pub mod container;
 pub mod event;
 pub mod history;
 pub mod host;
+pub mod image;
 pub mod ingress;
 pub mod job;
 pub mod locked;

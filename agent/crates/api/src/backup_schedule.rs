@@ -91,6 +91,7 @@ async fn make(
     let passphrase_file = settings.passphrase_file.clone();
     let contents = BackupContents {
         volumes: settings.volumes,
+        images: settings.images,
     };
     let (reader, writer) = tokio::io::duplex(BUFFER_BYTES);
     let (complete_tx, complete_rx) = oneshot::channel::<()>();

@@ -7,6 +7,7 @@ pub(crate) mod backups;
 pub(crate) mod build;
 pub(crate) mod cluster;
 pub(crate) mod cluster_backup;
+pub(crate) mod delivery;
 pub(crate) mod deploy;
 mod deploy_check;
 mod exposed_port;

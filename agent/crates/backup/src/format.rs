@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `backup.json` | the [`Manifest`] |
 //! | `state.json` | the replicated state: stacks, secrets, configs, the certificate authority, settings |
+//! | `images/NUMBER` | consecutive parts of an archive for `image load`, whose size is not known in advance |
 //! | `volumes/NAME/…` | the files of a volume |
 //! | `sha256` | the digest of all bytes before this entry, in hex. An archive without this entry is incomplete |
 
@@ -28,6 +29,7 @@ pub const MANIFEST: &str = "backup.json";
 pub const STATE: &str = "state.json";
 const DIGEST: &str = "sha256";
 const VOLUMES: &str = "volumes/";
+pub const IMAGES: &str = "images/";
 /// Format version, incremented by any change that older programs cannot read.
 pub const VERSION: u32 = 1;
 const BLOCK: usize = 512;
@@ -221,6 +223,15 @@ fn unpack_from_cluster(
 /// None of the data may be used until this returns, because the digest is verified only then.
 pub fn read<'a>(
     input: impl Read + Send + 'a,
+    take_volume: impl FnMut(&str, &mut VolumeFiles<'_, 'a>) -> Result<(), BackupError>,
+) -> Result<(Manifest, State), BackupError> {
+    read_with_images(input, &mut io::sink(), take_volume)
+}
+
+/// Like [`read`], and writes the archive of the images, if there is one.
+pub fn read_with_images<'a>(
+    input: impl Read + Send + 'a,
+    images: &mut dyn io::Write,
     mut take_volume: impl FnMut(&str, &mut VolumeFiles<'_, 'a>) -> Result<(), BackupError>,
 ) -> Result<(Manifest, State), BackupError> {
     let mut archive = Tarball::new(DigestReader::new(decompress(input)?));
@@ -235,6 +246,11 @@ pub fn read<'a>(
         if entry.name == DIGEST.as_bytes() {
             check_digest(archive)?;
             return Ok((manifest, state));
+        }
+        if entry.name.starts_with(IMAGES.as_bytes()) {
+            io::copy(&mut archive, images)?;
+            next = archive.next_entry()?;
+            continue;
         }
         let Some(name) = volume_of(&entry.name) else {
             let name = String::from_utf8_lossy(&entry.name).into_owned();

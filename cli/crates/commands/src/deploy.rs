@@ -3,6 +3,7 @@
 pub(crate) mod bind_copy;
 mod failure_report;
 pub(crate) mod orphans;
+pub(crate) mod prefetch;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
@@ -36,13 +37,17 @@ pub(crate) async fn send_request(
     body: &impl Serialize,
 ) -> Result<Accepted, ApiError> {
     let accepted: Accepted = client.send_json(method, path, body).await?;
+    print_remarks(&accepted);
+    Ok(accepted)
+}
+
+pub(crate) fn print_remarks(accepted: &Accepted) {
     for warning in &accepted.warnings {
         output::note(format!("warning: {warning}"));
     }
     for note in &accepted.notes {
         output::note(note);
     }
-    Ok(accepted)
 }
 
 /// Asks the node what a request about existing services would change. Fails if the node would refuse it.
@@ -449,8 +454,25 @@ pub(crate) async fn finish(
         Convergence::Reached | Convergence::Pending => {
             for service in &status.services {
                 print_canary_hint(service);
+                warn_about_unconfirmed_stops(service);
             }
             Ok(ExitCode::SUCCESS)
+        }
+    }
+}
+
+/// Warns about the writers on nodes that are down, whose removal no command waits for.
+fn warn_about_unconfirmed_stops(service: &ServiceStatus) {
+    for container in service
+        .containers
+        .iter()
+        .filter(|it| it.desired > DesiredState::Running)
+    {
+        if let Some(reason) = &container.waits_for_node {
+            output::note(format!(
+                "warning: {} has not stopped, and waits {reason}",
+                container.name
+            ));
         }
     }
 }

@@ -44,5 +44,19 @@ pub(crate) async fn preview(
     for warning in &answer.warnings {
         output::note(format!("warning: {warning}"));
     }
+    for service in &answer.unknown_readiness {
+        output::note(format!(
+            "{service}: its readiness cannot be known, because it has no health check and declares no port"
+        ));
+    }
+    for transfer in &answer.transfers {
+        let size = transfer
+            .bytes
+            .map_or_else(|| "an unknown amount".to_owned(), output::decimal_size);
+        output::note(format!(
+            "image {}: {size} to {}",
+            transfer.image, transfer.node
+        ));
+    }
     Ok(answer)
 }

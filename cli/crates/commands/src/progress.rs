@@ -16,7 +16,7 @@ use std::time::Instant;
 use wharfie_output as output;
 use wharfie_syntax::diagnostic::Color;
 
-pub(crate) use status_diff::{Intent, StatusDiff};
+pub(crate) use status_diff::{Intent, StatusDiff, pull_event};
 
 use serde::Serialize;
 use tty::Board;

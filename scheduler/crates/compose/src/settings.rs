@@ -6,6 +6,7 @@
 //!
 //! Source: dockerd(8), "Daemon configuration file".
 
+mod image_gc;
 mod ui;
 
 use std::collections::BTreeMap;
@@ -31,6 +32,7 @@ use super::schema::{
 };
 use crate::diagnostic::{LoadError, Problems};
 
+pub use self::image_gc::ImageGcSettings;
 pub use self::ui::{UiSettings, UiTls};
 
 /// The settings specified in the file; the node uses defaults for the rest.
@@ -55,6 +57,7 @@ pub struct NodeSettings {
     pub insecure_registries: Vec<String>,
     /// Image rules; the first matching rule applies. If empty, all images are allowed.
     pub image_policy: Vec<ImageRule>,
+    pub image_gc: ImageGcSettings,
     pub labels: BTreeMap<String, String>,
     /// `KIND=COUNT` or `KIND=NAME`.
     pub generic_resources: Vec<String>,
@@ -131,6 +134,8 @@ pub struct BackupSettings {
     pub keep: usize,
     /// Whether to include volume data.
     pub volumes: bool,
+    /// Whether to include the deployed images that no registry has.
+    pub images: bool,
     /// File whose first line is the passphrase. Without it, backups are not encrypted.
     pub passphrase_file: Option<PathBuf>,
 }
@@ -218,6 +223,7 @@ static SETTINGS: &[Attribute] = &[
         "backup",
         &Schema::Object(&[
             supported("directory", &Schema::Path),
+            supported("images", &Schema::Bool),
             supported("interval", &Schema::Text),
             supported("keep", &COUNT),
             supported("passphrase-file", &Schema::Path),
@@ -244,6 +250,7 @@ static SETTINGS: &[Attribute] = &[
     supported("exec-root", &Schema::Path),
     supported("group", &Schema::Text),
     supported("hosts", &ONE_OR_MORE),
+    supported("image-gc", &image_gc::IMAGE_GC),
     supported(
         "image-policy",
         &Schema::List {
@@ -394,6 +401,7 @@ impl Reader<'_> {
             registry_mirrors: self.mirrors(file),
             insecure_registries: texts(file, "insecure-registries"),
             image_policy: self.image_policy(file),
+            image_gc: self.image_gc(file),
             labels: pairs(file, "labels"),
             generic_resources: texts(file, "node-generic-resources"),
             acme: pairs(file, "acme"),
@@ -450,6 +458,7 @@ impl Reader<'_> {
             interval,
             keep,
             volumes: node.get_bool("volumes").unwrap_or_default(),
+            images: node.get_bool("images").unwrap_or_default(),
             passphrase_file: node.get_str("passphrase-file").map(PathBuf::from),
         })
     }

@@ -2,6 +2,7 @@
 
 use scheduler::status::PullStatus;
 use serde::{Deserialize, Serialize};
+use wharfie_model::cluster::Secret;
 use wharfie_model::id::{ContainerId, NodeId};
 use wharfie_model::image::ImagePin;
 use wharfie_model::service::BackupHooks;
@@ -68,4 +69,10 @@ pub struct ImagePrefetch {
     pub pin: ImagePin,
     /// Defaults to the node's own.
     pub platform: Option<String>,
+    /// Whether the node may turn to the registry if no other node has the image.
+    #[serde(default)]
+    pub may_use_registry: bool,
+    /// An `X-Registry-Auth` header.
+    #[serde(default)]
+    pub login: Option<Secret>,
 }

@@ -68,6 +68,9 @@ pub struct DownRequest {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ServicesRequest {
+    /// For a rollback: the volumes have been restored.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub with_data: bool,
     /// Empty for all.
     pub services: Vec<String>,
     /// Timeout in seconds.
@@ -145,6 +148,11 @@ pub struct StackSummary {
 #[serde(default)]
 pub struct PlanAnswer {
     pub plan: plan::Plan,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub transfers: Vec<super::image::PlannedTransfer>,
+    /// The updated services that have neither a health check nor a declared port.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unknown_readiness: Vec<String>,
     /// The images that the plan was made with, by service.
     pub pins: BTreeMap<String, ImagePin>,
     pub warnings: Vec<String>,

@@ -680,7 +680,7 @@ pub(super) fn removal_rows(removed: &[Removed]) -> Vec<ImageRemoval> {
         .collect()
 }
 
-pub(super) fn publish_removal(context: &Context, removed: &[Removed]) {
+pub(crate) fn publish_removal(context: &Context, removed: &[Removed]) {
     for removed in removed {
         let (name, action) = match removed {
             Removed::Untagged(name) => (name.clone(), "untag"),

@@ -256,9 +256,9 @@ fn image_candidates(
     } else {
         Prune::Dangling
     };
-    // A service with a schedule may have no container at the moment.
-    let scheduled: BTreeSet<&str> = (state.services.values())
-        .filter(|service| service.is_scheduled())
+    // A service may have no container at the moment, because of its schedule or its scale.
+    let current: BTreeSet<&str> = (state.services.values())
+        .filter(|service| !service.is_standalone() && service.removal.is_none())
         .flat_map(|service| service.spec.container.pins())
         .map(|pin| pin.id.as_str())
         .collect();
@@ -277,7 +277,7 @@ fn image_candidates(
         .filter(|image| {
             filters.match_labels(&image.config.defaults.labels)
                 && img::created_at(image) <= until
-                && !scheduled.contains(image.id.to_string().as_str())
+                && !current.contains(image.id.to_string().as_str())
                 && !way_back.contains(image.id.to_string().as_str())
         })
         .map(|image| image.id)

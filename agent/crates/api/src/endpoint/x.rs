@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use scheduler::control_plane::command::{ClusterUpdate, NodeUpdate};
 use scheduler::drain::DrainStatus;
 use scheduler::reconcile::data::survey::Listing;
-use scheduler::status::StackStatus;
+use scheduler::status::{PullStatus, StackStatus};
 use scheduler::why::Why;
 use wharfie_api_types::docker::plugin::PluginStatus;
 use wharfie_api_types::x::build::{BuildEvent, ContextListing, MissingFiles};
@@ -17,6 +17,9 @@ use wharfie_api_types::x::container::ContainerDetails;
 use wharfie_api_types::x::event::HostEventLine;
 use wharfie_api_types::x::history::{HistoryAnswer, NodeSeries};
 use wharfie_api_types::x::host::{CopyPass, CopyReceipt, ImagePrefetch, NodeActivity, ReadRequest};
+use wharfie_api_types::x::image::{
+    Inventory, InventoryRequest, NodeDiskUsage, NodePrune, NodeResult,
+};
 use wharfie_api_types::x::ingress::IngressStatus;
 use wharfie_api_types::x::job::{JobRequested, JobSummary};
 use wharfie_api_types::x::node::{NodeRemoved, NodeView, TaskView};
@@ -238,11 +241,11 @@ described_endpoints! {
         /// Returns a backup of the cluster.
         Backup = GET "/x/cluster/backup",
             state: Response, node: Manager, token: Deny, session: Deny, peer: Deny,
-            query: [volumes], request: Empty, response: Archive;
+            query: [volumes, images], request: Empty, response: Archive;
         /// Describes the data that a backup with volumes does not contain.
         OmittedFromBackup = GET "/x/cluster/backup/omitted",
             state: None, node: Manager, token: Deny, session: Deny, peer: Deny,
-            request: Empty, response: Json<Vec<String>>;
+            query: [images], request: Empty, response: Json<Vec<String>>;
         /// Restores a cluster from a backup. The node restarts.
         Restore = PUT "/x/cluster/restore",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Deny,
@@ -352,7 +355,7 @@ described_endpoints! {
         /// Returns an image without the layers that the receiver already has.
         TransferImage = GET "/x/images/transfer",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Deny,
-            query: [image, known], request: Empty, response: Archive;
+            query: [image, known, delta, base], request: Empty, response: Archive;
         /// Lists the digests of the layers of an image.
         ImageLayers = GET "/x/images/transfer/layers",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Deny,
@@ -361,6 +364,22 @@ described_endpoints! {
         KnownLayers = GET "/x/images/transfer/known",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Deny,
             query: [layer], request: Empty, response: Json<Vec<String>>;
+        /// Lists the layers of an image that this node has, and possible bases for the others.
+        ImageInventory = POST "/x/images/inventory",
+            state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,
+            request: Json<InventoryRequest>, response: Json<Inventory>;
+        /// Lists the pulls in progress on each node.
+        ImagePulls = GET "/x/images/pulls",
+            state: None, node: Receiver, token: Deny, session: Deny, peer: Deny,
+            request: Empty, response: Json<Vec<NodeResult<Vec<PullStatus>>>>;
+        /// Returns the disk usage of images on each node. The list is empty on a single host.
+        ImageUsage = GET "/x/images/usage",
+            state: None, node: Receiver, token: Deny, session: Deny, peer: Deny,
+            request: Empty, response: Json<Vec<NodeResult<NodeDiskUsage>>>;
+        /// Removes unused images or build cache on all other nodes, and returns the bytes that each has reclaimed.
+        PruneNodes = POST "/x/images/prune",
+            state: None, node: Receiver, token: Deny, session: Deny, peer: Deny,
+            request: Json<NodePrune>, response: Json<Vec<NodeResult<u64>>>;
         /// Builds an image and streams its progress.
         Build = POST "/x/build",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Deny,
@@ -465,6 +484,18 @@ described_endpoints! {
         PrefetchImage = POST "/x/host/images/prefetch",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,
             request: Json<ImagePrefetch>, response: Json<()>;
+        /// Lists the pulls in progress on this host.
+        HostPulls = GET "/x/host/images/pulls",
+            state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,
+            request: Empty, response: Json<Vec<PullStatus>>;
+        /// Returns the disk usage of images on this host.
+        HostImageUsage = GET "/x/host/images/usage",
+            state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,
+            request: Empty, response: Json<NodeDiskUsage>;
+        /// Removes unused images or build cache on this host, and returns the reclaimed bytes.
+        PruneHost = POST "/x/host/images/prune",
+            state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,
+            request: Json<NodePrune>, response: Json<u64>;
         /// Returns the status of each managed plugin on this host, by its ID.
         PluginStatuses = GET "/x/host/plugins",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,

@@ -58,7 +58,7 @@ pub(crate) async fn route(
         },
         E::Lock => Ok(Json(lock(&context, request.json().await?).await?)),
         E::Backup => cluster_backup::download(context, &request),
-        E::OmittedFromBackup => cluster_backup::omitted(&context),
+        E::OmittedFromBackup => cluster_backup::omitted(&context, &request),
         E::Restore => cluster_backup::restore(&context, request).await,
         E::ListNodes => Ok(Json(nodes(&context))),
         E::InspectNode { node } => Ok(Json(node_view(&context, node)?)),

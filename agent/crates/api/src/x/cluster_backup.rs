@@ -4,7 +4,8 @@
 //! quiesced. Volumes that one container writes to are copied together.
 
 use std::collections::BTreeSet;
-use std::io;
+use std::fs::File;
+use std::io::{self, Seek as _};
 use std::sync::Arc;
 
 use futures::future::ready;
@@ -14,7 +15,7 @@ use scheduler::reconcile::data::loss;
 use scheduler::reconcile::volume_copies;
 use scheduler::state::State;
 use serde::Serialize;
-use tokio::io::{AsyncWrite, AsyncWriteExt as _};
+use tokio::io::{AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::runtime::Handle;
 use tokio_util::io::{ReaderStream, SyncIoBridge};
 use tracing::warn;
@@ -23,6 +24,7 @@ use wharfie_archive::Root;
 use wharfie_archive::unpack::unpack_exactly;
 use wharfie_backup::format::{self, BackupError, Manifest};
 use wharfie_cluster::ClusterBackup;
+use wharfie_image::{Progress, SaveOptions};
 use wharfie_model::data::Data;
 use wharfie_model::node::{Node, Role};
 use wharfie_model::sha256::Sha256;
@@ -33,6 +35,7 @@ use wharfie_sys::tasks;
 use wharfie_sys::time_format;
 use wharfie_volume::Volumes;
 
+use super::delivery::replicate;
 use super::volumes::{self, Quiescence};
 use crate::Context;
 use crate::endpoint::body::{Archive, Json};
@@ -43,17 +46,21 @@ use crate::upload::Upload;
 
 /// Size of the buffer for a slow client.
 const BUFFER_BYTES: usize = 256 << 10;
+const IMAGE_PART_BYTES: u64 = 4 << 20;
 
 /// What a backup contains in addition to the state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct BackupContents {
     pub(crate) volumes: bool,
+    /// The deployed images that no registry has.
+    pub(crate) images: bool,
 }
 
-/// `GET /x/cluster/backup?volumes=`
+/// `GET /x/cluster/backup?volumes=&images=`
 pub(super) fn download(context: Arc<Context>, request: &ApiRequest) -> ApiResult<Archive> {
     let contents = BackupContents {
         volumes: request.params.flag("volumes"),
+        images: request.params.flag("images"),
     };
     let (reader, writer) = tokio::io::duplex(BUFFER_BYTES);
     let writing = tasks::spawn(async move { write(&context, contents, writer).await });
@@ -72,8 +79,11 @@ pub(super) fn download(context: Arc<Context>, request: &ApiRequest) -> ApiResult
     Ok(Archive(response::archive(request, chunks)))
 }
 
-/// `GET /x/cluster/backup/omitted`
-pub(super) fn omitted(context: &Context) -> ApiResult<Json<Vec<String>>> {
+/// `GET /x/cluster/backup/omitted?images=`: the data, or else the images, that a backup lacks.
+pub(super) fn omitted(context: &Context, request: &ApiRequest) -> ApiResult<Json<Vec<String>>> {
+    if request.params.flag("images") {
+        return Ok(Json(replicate::absent(context)));
+    }
     Ok(Json(Vec::from_iter(omitted_data(&context.state()))))
 }
 
@@ -115,6 +125,11 @@ pub(crate) async fn write(
         Vec::new()
     };
     check_reachable(&state, &volumes)?;
+    let images = if contents.images {
+        replicate::gather(context, &state).await
+    } else {
+        Vec::new()
+    };
     let manifest = Manifest {
         version: format::VERSION,
         created: time_format::rfc3339_seconds(now),
@@ -133,6 +148,9 @@ pub(crate) async fn write(
     archive.write(&manifest).await?;
     let state = format::entry(format::STATE, &to_json(&*state)?, now);
     archive.write(&state).await?;
+    if !images.is_empty() {
+        write_images(context, &images, &mut archive).await?;
+    }
     for names in volume_copies::consistency_groups(&context.state(), &volumes) {
         let root = format::volume_root(names.first().map_or("", String::as_str));
         let mut chunks = volumes::open(context, &names, &root, Quiescence::Hooks).await?;
@@ -145,6 +163,41 @@ pub(crate) async fn write(
     archive.write(&end).await?;
     let flushed = archive.output.shutdown().await;
     flushed.map_err(|error| EngineError::internal(&error))
+}
+
+async fn write_images(
+    context: &Context,
+    images: &[String],
+    archive: &mut DigestWriter<impl AsyncWrite + Unpin>,
+) -> Result<(), EngineError> {
+    let (mut reader, writer) = tokio::io::duplex(BUFFER_BYTES);
+    let saving = async {
+        Ok(context
+            .images
+            .save(images, SaveOptions::default(), writer)
+            .await?)
+    };
+    let copying = async {
+        for number in 0_u32.. {
+            let mut part = Vec::new();
+            let read = (&mut reader)
+                .take(IMAGE_PART_BYTES)
+                .read_to_end(&mut part)
+                .await;
+            if read.map_err(|error| EngineError::internal(&error))? == 0 {
+                break;
+            }
+            archive
+                .write(&format::entry(
+                    &format!("{}{number:08}", format::IMAGES),
+                    &part,
+                    wall_time(),
+                ))
+                .await?;
+        }
+        Ok(())
+    };
+    tokio::try_join!(saving, copying).map(drop)
 }
 
 /// Checks that the volumes are reachable, before any container is stopped. A backup without these
@@ -210,11 +263,20 @@ pub(super) async fn restore(
     context.membership.ensure_empty(&context.state())?;
     let input = SyncIoBridge::new(Upload::new(request.take_body()));
     let (volumes, runtime) = (context.volumes.clone(), Handle::current());
-    let read = tasks::spawn_blocking(move || read(input, &volumes, &runtime));
-    let mut backup = read
+    let scratch = context.images.layers_root();
+    let read = tasks::spawn_blocking(move || {
+        read(input, &volumes, tempfile::tempfile_in(scratch)?, &runtime)
+    });
+    let (mut backup, images) = read
         .await
         .map_err(|error| EngineError::internal(&error))?
         .map_err(|error| bad_request(ErrorChain(&error).to_string()))?;
+    if let Some(images) = images {
+        context
+            .images
+            .load(tokio::fs::File::from_std(images), &Progress::new())
+            .await?;
+    }
     scheduler::backups::limit_inheritance(&mut backup.state, until);
     let mut restored = describe(&backup);
     restored.lost = context
@@ -262,10 +324,11 @@ fn describe(backup: &ClusterBackup) -> Restored {
 fn read(
     input: impl io::Read + Send,
     volumes: &Volumes,
+    mut images: File,
     runtime: &Handle,
-) -> Result<ClusterBackup, BackupError> {
+) -> Result<(ClusterBackup, Option<File>), BackupError> {
     let mut staged_volumes = Vec::new();
-    let (manifest, state) = format::read(input, |name, files| {
+    let (manifest, state) = format::read_with_images(input, &mut images, |name, files| {
         let staged = runtime.block_on(volumes.stage());
         let staged = staged.map_err(io::Error::other)?;
         let root = Root::of_host(&staged.data()).map_err(io::Error::from)?;
@@ -274,9 +337,11 @@ fn read(
         Ok(())
     })?;
     staged_volumes.retain(|(name, _)| worker_with(&state, name).is_none());
-    Ok(ClusterBackup {
+    let backup = ClusterBackup {
         node: manifest.node,
         state,
         volumes: staged_volumes,
-    })
+    };
+    images.rewind()?;
+    Ok((backup, (images.metadata()?.len() > 0).then_some(images)))
 }

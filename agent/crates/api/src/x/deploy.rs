@@ -21,7 +21,9 @@ use super::image_resolution::{Baseline, Resolution, ResolvedImages};
 use super::pull_override::FilePolicies;
 use super::restored_workers::wait_for_restored_workers;
 use super::volumes::snapshots::before_update;
-use super::{deploy_check, exposed_port, host_paths, image_resolution, linked_paths, login};
+use super::{
+    delivery, deploy_check, exposed_port, host_paths, image_resolution, linked_paths, login,
+};
 use crate::Context;
 use crate::endpoint::body::Json;
 use crate::error::{EngineError, bad_request};
@@ -197,7 +199,24 @@ impl Prepared {
             stack: stack.clone(),
             options: self.options.clone(),
         };
-        if unknown.is_empty() || !plan::stops_containers_at_once(&state, &stack.name, command()) {
+        // A single service pulls its image before it stops anything.
+        let updates_several = || {
+            let options = DeployOptions {
+                pins: pins.clone(),
+                ..self.options.clone()
+            };
+            state.stacks.contains_key(&stack.name)
+                && plan::deployment(&state, stack.clone(), options, state.at).is_ok_and(|plan| {
+                    let changed = plan.services.iter().filter(|it| {
+                        matches!(it.action, plan::Action::Create | plan::Action::Replace)
+                    });
+                    plan.stops_containers() && changed.count() > 1
+                })
+        };
+        if unknown.is_empty()
+            || !(plan::stops_containers_at_once(&state, &stack.name, command())
+                || updates_several())
+        {
             return Ok(());
         }
         for (pin_key, spec) in unknown {
@@ -233,6 +252,9 @@ impl Prepared {
             ..
         } = self;
         options.pins = images.pins;
+        images
+            .warnings
+            .extend(Box::pin(delivery::deployment::prefetch(context, &stack, &options)).await?);
         context.publish_routes().await?;
         let mut warnings = images.warnings;
         warnings.extend(own_warnings);

@@ -146,7 +146,7 @@ pub(super) async fn resolve_all(
 }
 
 /// Returns a service's own image and the images that it mounts, each with the key of its pin.
-fn images_of(service: &str, container: &ContainerSpec) -> Vec<(String, ContainerSpec)> {
+pub(super) fn images_of(service: &str, container: &ContainerSpec) -> Vec<(String, ContainerSpec)> {
     let own = (service.to_owned(), container.clone());
     let mounted = (container.mounted_images()).map(|image| {
         (

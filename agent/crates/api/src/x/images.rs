@@ -21,12 +21,16 @@ use crate::response::{self, ApiResult};
 const BUFFER_BYTES: usize = 256 << 10;
 
 /// `GET /x/images/files?id=`: the files of an image as a tar archive.
-pub(super) fn files(context: &Context, request: &ApiRequest) -> ApiResult<Archive> {
+pub(super) async fn files(context: &Context, request: &ApiRequest) -> ApiResult<Archive> {
     let id = request.params.get("id").unwrap_or_default();
-    let layers = context.images.layers(&*context.images.resolve(id)?);
+    let (layers, guard) = context
+        .images
+        .open_layers(&context.images.resolve(id)?.config.diff_ids)
+        .await?;
     let (reader, writer) = tokio::io::duplex(BUFFER_BYTES);
     let writer = SyncIoBridge::new(writer);
     tasks::spawn(async move {
+        let _guard = guard;
         if let Err(error) = pack_files(layers, writer).await {
             tracing::warn!(error = %ErrorChain(&error), "cannot complete the files of an image");
         }
@@ -82,6 +86,7 @@ pub(super) fn transfer(context: Arc<Context>, request: &ApiRequest) -> ApiResult
         known: digests(request, "known")?.collect(),
         platform: None,
         is_for_node: true,
+        bases: Some(digests(request, "base")?.collect()).filter(|_| request.params.flag("delta")),
     };
     let (reader, writer) = tokio::io::duplex(BUFFER_BYTES);
     tasks::spawn(async move {

@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use scheduler::control_plane::history;
 use scheduler::plan;
 use wharfie_api_types::x::stack::{DeployRequest, DeploymentSummary, PlanAnswer};
-use wharfie_model::container::PullPolicy;
+use wharfie_model::container::{HealthTest, PullPolicy};
 use wharfie_model::deployment::Deployment;
 use wharfie_model::image::ImagePin;
+use wharfie_model::stack::Stack;
 use wharfie_sys::clock::wall_time;
 
 use super::deploy::Prepared;
-use super::image_resolution;
+use super::{delivery, image_resolution};
 use crate::Context;
 use crate::endpoint::body::Json;
 use crate::error::EngineError;
@@ -50,13 +51,49 @@ pub(super) async fn plan(
     prepared.file_policies.restore(&mut prepared.stack);
     prepared.options.pins = images.pins.clone();
     let state = context.state();
-    let plan = plan::deployment(&state, prepared.stack, prepared.options, state.at)
+    let plan = plan::deployment(&state, prepared.stack.clone(), prepared.options, state.at)
         .map_err(EngineError::from)?;
     Ok(Json(PlanAnswer {
+        transfers: delivery::deployment::transfers(context, &plan, &prepared.stack, &images.pins)
+            .await,
+        unknown_readiness: unknown_readiness(context, &plan, &prepared.stack, &images.pins),
         plan,
         pins: images.pins,
         warnings: images.warnings,
     }))
+}
+
+/// Returns the services that would be updated without an interruption, but have no health check and no port.
+fn unknown_readiness(
+    context: &Context,
+    plan: &plan::Plan,
+    stack: &Stack,
+    pins: &BTreeMap<String, ImagePin>,
+) -> Vec<String> {
+    let is_unknown = |name: &String| {
+        let (service, image) = (
+            stack.services.get(name)?,
+            context.images.resolve(&pins.get(name)?.id).ok()?,
+        );
+        let (container, defaults) = (&service.container, &image.config.defaults);
+        let test = container
+            .healthcheck
+            .iter()
+            .chain(&defaults.healthcheck)
+            .find_map(|check| check.test.as_ref());
+        Some(
+            test.is_none_or(|test| *test == HealthTest::Disabled)
+                && service.routes.is_empty()
+                && container.tcp_ports(&defaults.exposed_ports).is_empty(),
+        )
+    };
+    let rolling = plan.services.iter().filter(|it| {
+        it.one_shot.is_none() && it.replacement.as_ref().is_some_and(|how| !how.interrupts)
+    });
+    rolling
+        .map(|it| it.name.clone())
+        .filter(|name| is_unknown(name) == Some(true))
+        .collect()
 }
 
 /// Returns the services whose images this host neither has nor builds. In a cluster, the other

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use super::stack_actions::{self, Action};
 use super::volumes::snapshots;
 use super::{
-    backups, build, deploy, former, history, host_paths, images, ingress, jobs, overview, plan,
-    run, volumes, watch,
+    backups, build, delivery, deploy, former, history, host_paths, images, ingress, jobs, overview,
+    plan, run, volumes, watch,
 };
 use crate::Context;
 use crate::docker::{container_details, events, prune};
@@ -84,11 +84,15 @@ pub(crate) async fn data(
         E::TakeSnapshots => backups::create(&context, request.json().await?).await,
         E::RestoreSnapshots => snapshots::restore::run(&context, request.json().await?).await.map(Json),
         E::RollBackData { name } => snapshots::before_update::restore(&context, name, request.json().await?).await.map(Json),
-        E::ImageFiles => images::files(&context, &request),
+        E::ImageFiles => images::files(&context, &request).await,
         E::ImageArchive => images::save(context, &request),
         E::TransferImage => images::transfer(context, &request),
         E::ImageLayers => images::layers(&context, &request).await,
         E::KnownLayers => images::known_layers(&context, &request),
+        E::ImageInventory => delivery::inventory(&context, &request.json().await?).map(Json),
+        E::ImagePulls => Ok(Json(delivery::nodes::pulls(&context).await)),
+        E::ImageUsage => Ok(Json(delivery::nodes::usage(&context).await)),
+        E::PruneNodes => Ok(Json(delivery::nodes::prune(&context, request.json().await?).await)),
         E::Build => build::build(context, request).await,
         E::OpenBuildContext => build::open_context(&context, request).await,
         E::UploadBuildContext { id } => build::receive(&context, request, id).await,
@@ -129,8 +133,11 @@ pub(crate) async fn host(
         E::SendVolume { name } => volumes::host_send(&context, request, name).await,
         E::ReceiveVolume { name } => volumes::passes::receive(&context, name, request.take_body()).await,
         E::WriteVolume { name } => volumes::host_write(&context, request, name).await,
-        E::GrantImage => Ok(volumes::prefetch::grant(&context, &request.json().await?)),
-        E::PrefetchImage => volumes::prefetch::pull(&context, &request.json().await?).await,
+        E::HostPulls => Ok(Json(context.puller.status().await)),
+        E::HostImageUsage => delivery::nodes::own_usage(&context).await.map(Json),
+        E::PruneHost => delivery::nodes::prune_own(&context, request.json().await?).await.map(Json),
+        E::GrantImage => Ok(delivery::prefetch::grant(&context, &request.json().await?)),
+        E::PrefetchImage => delivery::prefetch::pull(&context, &request.json().await?).await,
         E::PluginStatuses => Ok(Json(context.plugins.statuses())),
         E::RepositoryToken => node_repository::token(&context.data_root).map(Json),
         E::OpenRepository => Ok(Json(snapshots::restic(&context, &request.json().await?)?.id().await?)),

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use scheduler::plan::Plan;
-use wharfie_api_types::x::stack::PlanAnswer;
+use wharfie_api_types::x::stack::{DeployRequest, PlanAnswer};
 use wharfie_client::escape;
 use wharfie_output as output;
 
@@ -27,6 +27,9 @@ const CHANGES: u8 = 3;
 /// Show what `up` would change, without changing anything
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
+    /// Build images first, and plan with the results
+    #[arg(long, conflicts_with = "without")]
+    build: bool,
     /// Recreate containers even if their configuration and image haven't changed
     #[arg(long, conflicts_with = "no_recreate")]
     force_recreate: bool,
@@ -92,7 +95,19 @@ impl Args {
             services: self.services.clone(),
             ..up::Args::default()
         };
+        let builds = self.build && !context.global.dry_run;
+        let built = if builds {
+            up.build_images(context).await?
+        } else {
+            Vec::new()
+        };
+        let up = up::Args {
+            build: self.build && !builds,
+            no_build: builds,
+            ..up
+        };
         let (client, request) = up.planned_request(context).await?;
+        let request = DeployRequest { built, ..request };
         let answer = plan::preview(client.as_ref(), &request).await?;
         if let Some(path) = &self.out {
             if context.global.dry_run {

@@ -8,6 +8,7 @@ use wharfie_api_types::docker::image::ImageRemoval;
 use wharfie_api_types::docker::usage::{
     BuildCachePruned, ContainersPruned, ImagesPruned, NetworksPruned, VolumesPruned,
 };
+use wharfie_api_types::x::image::{NodePrune, NodeResult};
 use wharfie_client::{Client, url};
 use wharfie_output as output;
 use wharfie_output::decimal_sum;
@@ -121,6 +122,38 @@ impl PruneTarget {
 
     /// Removes the data, prints what was removed, and returns the reclaimed bytes.
     async fn remove(self, client: &Client, filters: &[Filter]) -> Result<u64, CliError> {
+        let mut reclaimed = self.remove_here(client, filters).await?;
+        let what = match self {
+            _ if !filters.is_empty() => return Ok(reclaimed),
+            Self::Images { all: false } => NodePrune::DanglingImages,
+            Self::Images { all: true } => NodePrune::UnusedImages,
+            Self::BuildCache { keep_bytes: 0 } => NodePrune::BuildCache,
+            Self::BuildCache { .. } | Self::Containers | Self::Networks | Self::Volumes { .. } => {
+                return Ok(reclaimed);
+            }
+        };
+        let nodes: Vec<NodeResult<u64>> = match client
+            .send_json(Method::POST, "/x/images/prune", &what)
+            .await
+        {
+            // An earlier release, or Docker Engine.
+            Err(error) if error.status() == Some(404) => Vec::new(),
+            response => response?,
+        };
+        for NodeResult { node, value, error } in nodes {
+            match value {
+                None => output::note(format!("warning: node {node} was not pruned: {error}")),
+                Some(0) => {}
+                Some(bytes) => {
+                    output::line(format!("Reclaimed on {node}: {}", decimal_sum(bytes)));
+                    reclaimed += bytes;
+                }
+            }
+        }
+        Ok(reclaimed)
+    }
+
+    async fn remove_here(self, client: &Client, filters: &[Filter]) -> Result<u64, CliError> {
         let (kind, filters) = self.request(filters);
         let mut path = url(&format!("/{kind}/prune"), &[("filters", &filters)]);
         if let Self::BuildCache { keep_bytes } = self {

@@ -32,7 +32,7 @@ use crate::converge::{Convergence, Goal, Wait, stack_path};
 use crate::deploy;
 use crate::error::CliError;
 use crate::plan;
-use crate::progress::{Intent, StatusDiff};
+use crate::progress::{Intent, Progress, StatusDiff};
 use crate::project::{Context, ServiceSelection, dependencies, no_such_service};
 
 mod attached;
@@ -191,6 +191,7 @@ pub(super) fn redeploy<'a>(
 struct PreparedDeployment {
     client: Client,
     request: DeployRequest,
+    pull_progress: Progress,
     scope: Vec<String>,
     to_complete: BTreeSet<String>,
     /// Services that a dependent waits on to complete.
@@ -201,8 +202,15 @@ struct PreparedDeployment {
 impl PreparedDeployment {
     async fn send(self) -> Result<Deployment, CliError> {
         let path = stack_path(&self.request.stack.name, "");
-        let accepted =
-            deploy::send_request(&self.client, Method::PUT, &path, &self.request).await?;
+        let request = self.client.send_json(Method::PUT, &path, &self.request);
+        let accepted = deploy::prefetch::with_progress(
+            &self.client,
+            &images(&self.request.stack),
+            self.pull_progress,
+            request,
+        )
+        .await?;
+        deploy::print_remarks(&accepted);
         Ok(Deployment {
             client: self.client,
             stack: self.request.stack,
@@ -310,6 +318,22 @@ impl Args {
         Ok((client, request))
     }
 
+    /// Builds the images that `up --build` would. Returns their services.
+    pub(super) async fn build_images(&self, context: &Context) -> Result<Vec<String>, CliError> {
+        let project = context.load_for_up(ServiceSelection::new(
+            &self.services,
+            dependencies(self.no_deps),
+        ))?;
+        build_for(
+            context,
+            &context.node().await?,
+            &project,
+            BuildPolicy::of_flags(true, false),
+            self.quiet_build,
+        )
+        .await
+    }
+
     /// Loads a previously planned deployment.
     async fn planned(
         &self,
@@ -329,6 +353,7 @@ impl Args {
         let before = converge::status(&client, &request.stack.name).await?;
         let completed = completed_dependencies(&request.stack);
         Ok(PreparedDeployment {
+            pull_progress: self.pull_progress(context),
             client,
             to_complete: services_to_complete(&request.stack, &completed, &scope),
             dependencies_to_complete: completed.intersection(&scope).cloned().collect(),
@@ -396,6 +421,7 @@ impl Args {
         // Only the stack has the `pre_start` steps, and only the project has unselected dependents.
         let completed = &project.run_to_completion | &completed_dependencies(&project.stack);
         Ok(PreparedDeployment {
+            pull_progress: self.pull_progress(context),
             client,
             to_complete: services_to_complete(
                 &project.stack,
@@ -484,6 +510,14 @@ impl Args {
     fn rerun(&self) -> Vec<String> {
         let named = self.services.iter().chain(&self.exit_code_from);
         named.filter(|_| self.is_attached()).cloned().collect()
+    }
+
+    fn pull_progress(&self, context: &Context) -> Progress {
+        if self.quiet_pull {
+            Progress::Quiet
+        } else {
+            context.progress("Pulling")
+        }
     }
 
     fn is_attached(&self) -> bool {

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use scheduler::status::{ContainerStatus, ServiceStatus, StackStatus};
 use wharfie_client::Client;
+use wharfie_model::rollout::MIN_RUN;
 use wharfie_model::task::TaskState;
 
 use super::baseline::has_long_restart_delay;
@@ -144,10 +145,25 @@ fn new_unchecked_containers<'a>(
     status
         .services
         .iter()
-        .filter(|service| !service.has_healthcheck && is_in(scope, service))
-        .flat_map(|service| &service.containers)
+        .filter(|service| is_in(scope, service))
+        .flat_map(|service| {
+            service
+                .containers
+                .iter()
+                .filter(|it| !service.has_healthcheck || is_vouched_for_early(service, it))
+        })
         .filter(|container| !known.contains(&container.task))
         .collect()
+}
+
+/// Returns whether an early probe has passed within a container's first second. An update waits for that
+/// second itself.
+fn is_vouched_for_early(service: &ServiceStatus, container: &ContainerStatus) -> bool {
+    let after = container
+        .health
+        .as_ref()
+        .and_then(|health| health.healthy_after);
+    service.version <= 1 && after.is_some_and(|after| after < MIN_RUN)
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use scheduler::status::{
 };
 use wharfie_model::rollout::RolloutPhase;
 use wharfie_model::schedule::JobState;
-use wharfie_model::task::{DesiredState, HealthStatus, TaskState};
+use wharfie_model::task::{DRAINING, DesiredState, HealthStatus, TaskState};
 
 use super::{EventStatus, ProgressEvent};
 use crate::converge::{Baseline, CrashLoopScope};
@@ -167,6 +167,7 @@ impl StatusDiff {
                 Some(job) => events.extend(self.schedule(&service.name, job)),
                 None => events.extend(self.rollout(service)),
             }
+            events.extend(self.draining(service));
             events.extend(
                 latest_containers(service)
                     .into_iter()
@@ -321,6 +322,26 @@ impl StatusDiff {
             return Some(event(id, text, status, &format!("({details})")));
         }
         Some(event(id, text, status, details))
+    }
+
+    /// Returns an event while replaced containers, which have no line of their own, wait for their clients.
+    fn draining(&self, service: &ServiceStatus) -> Option<ProgressEvent> {
+        let id = format!("Service {} (previous version)", service.name);
+        if service
+            .containers
+            .iter()
+            .any(|it| !it.current && it.reason == DRAINING)
+        {
+            return Some(event(
+                id,
+                "Draining",
+                EventStatus::Working,
+                "open connections",
+            ));
+        }
+        self.reported
+            .contains_key(&id)
+            .then(|| event(id, "Drained", EventStatus::Done, ""))
     }
 
     /// Returns a one-time schedule event, such as `Service backup  Scheduled  next run 2026-03-29
@@ -491,6 +512,9 @@ impl StatusDiff {
                 EventStatus::Working,
                 String::new(),
             ),
+            TaskState::Starting if now.reason.starts_with("waiting ") => {
+                ("Starting", EventStatus::Working, now.reason.clone())
+            }
             TaskState::Starting => ("Starting", EventStatus::Working, String::new()),
             TaskState::Running => self.running(stack, service, now, before),
             TaskState::Complete => ("Exited", EventStatus::Done, String::new()),
@@ -679,7 +703,7 @@ fn ids(stack: &StackStatus) -> BTreeSet<String> {
     containers.chain(networks).chain(volumes).collect()
 }
 
-fn pull_event(now: &PullStatus) -> ProgressEvent {
+pub(crate) fn pull_event(now: &PullStatus) -> ProgressEvent {
     ProgressEvent {
         bytes: Some((now.current, now.total)),
         ..event(

@@ -19,6 +19,9 @@ pub(super) struct BackupArgs {
     /// Include volume data; containers are stopped while their volumes are copied
     #[arg(long)]
     volumes: bool,
+    /// Include the deployed images that no registry has
+    #[arg(long)]
+    images: bool,
     #[command(flatten)]
     encryption: EncryptionArgs,
     /// File to write, or `-` for standard output
@@ -29,9 +32,21 @@ impl BackupArgs {
     pub(super) async fn run(self, context: &Context) -> CommandResult {
         let client = context.client().await?;
         let volumes = if self.volumes { "1" } else { "0" };
-        let path = url("/x/cluster/backup", &[("volumes", volumes)]);
+        let images = if self.images { "1" } else { "0" };
+        let path = url(
+            "/x/cluster/backup",
+            &[("volumes", volumes), ("images", images)],
+        );
         let running = RunningBefore::list(&client, &[]).await?;
         backup::save(&client, &path, &self.file, &self.encryption).await?;
+        if self.images {
+            for image in client
+                .get::<Vec<String>>("/x/cluster/backup/omitted?images=1")
+                .await?
+            {
+                output::note(format!("warning: the backup does not contain {image}"));
+            }
+        }
         if self.volumes {
             running.warn_about_killed(&client).await?;
             running.warn_about_stopped(&client).await?;

@@ -9,6 +9,7 @@ use wharfie_api_types::docker::container::ContainerSummary;
 use wharfie_api_types::docker::image::ImageSummary;
 use wharfie_api_types::docker::usage::{CacheRecord, DiskUsage};
 use wharfie_api_types::docker::volume::VolumeInspect;
+use wharfie_api_types::x::image::{NodeDiskUsage, NodeResult};
 use wharfie_model::sorted_json;
 use wharfie_output as output;
 use wharfie_output::template::RowFormat;
@@ -115,7 +116,8 @@ struct SummaryFields<'a> {
 
 impl Args {
     pub(super) async fn run(self, context: &Context) -> CommandResult {
-        let usage: DiskUsage = match context.existing_node().await? {
+        let client = context.existing_node().await?;
+        let usage: DiskUsage = match &client {
             Some(client) => client.get("/system/df").await?,
             None => DiskUsage::default(),
         };
@@ -134,7 +136,17 @@ impl Args {
             })
         };
         let objects = || rows.iter().map(object).collect::<Vec<Value>>();
-        output::result(self.format.text(objects, || summary(&rows))?);
+        let nodes: Vec<_> = match &client {
+            Some(client) => client
+                .get_optional("/x/images/usage")
+                .await?
+                .unwrap_or_default(),
+            None => Vec::new(),
+        };
+        output::result(
+            self.format
+                .text(objects, || summary(&rows) + &by_node(&nodes))?,
+        );
         Ok(ExitCode::SUCCESS)
     }
 }
@@ -151,6 +163,43 @@ fn summary(rows: &[SummaryRow]) -> String {
         ]);
     }
     table.render()
+}
+
+/// Renders the table that follows the summary in a cluster.
+fn by_node(nodes: &[NodeResult<NodeDiskUsage>]) -> String {
+    if nodes.is_empty() {
+        return String::new();
+    }
+    let mut table = Table::new(
+        10,
+        &[
+            "NODE",
+            "IMAGES",
+            "SIZE",
+            "RECLAIMABLE",
+            "BUILD CACHE",
+            "FREE",
+        ],
+    );
+    for NodeResult { node, value, error } in nodes {
+        let Some(usage) = value else {
+            output::note(format!("warning: node {node}: {error}"));
+            continue;
+        };
+        let sizes = [
+            usage.image_bytes,
+            usage.reclaimable_bytes,
+            usage.build_cache_bytes,
+            usage.free_bytes,
+        ];
+        table.row(
+            [node.clone(), usage.images.to_string()]
+                .into_iter()
+                .chain(sizes.map(decimal_sum))
+                .collect(),
+        );
+    }
+    format!("\n{}", table.render())
 }
 
 /// Docker's header for the build cache table.

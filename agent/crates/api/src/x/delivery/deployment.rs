@@ -1,0 +1,232 @@
+//! The images that a deployment brings to nodes. Its plan tells which nodes those are.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::future::join_all;
+use scheduler::control_plane::command::DeployOptions;
+use scheduler::plan::{self, Plan};
+use scheduler::state::State;
+use wharfie_api_types::x::image::{Inventory, InventoryRequest, PlannedTransfer, failed_pull};
+use wharfie_image::Image;
+use wharfie_model::container::ContainerSpec;
+use wharfie_model::id::NodeId;
+use wharfie_model::image::ImagePin;
+use wharfie_model::node::NodeState;
+use wharfie_model::stack::Stack;
+use wharfie_sys::tasks;
+
+use super::{digests, inventory, prefetch};
+use crate::error::EngineError;
+use crate::x::image_resolution::images_of;
+use crate::{Context, proxy};
+
+/// A pinned image, and the nodes that get a container with it.
+type Delivery = (ContainerSpec, BTreeSet<NodeId>);
+
+fn deliveries(
+    state: &State,
+    plan: &Plan,
+    stack: &Stack,
+    pins: &BTreeMap<String, ImagePin>,
+) -> Vec<Delivery> {
+    let mut by_image: BTreeMap<&str, Delivery> = BTreeMap::new();
+    for service in &plan.services {
+        let Some(spec) = stack.services.get(&service.name) else {
+            continue;
+        };
+        let planned: BTreeSet<&str> = service
+            .placements
+            .iter()
+            .filter_map(|it| it.node.as_deref())
+            .collect();
+        for (key, image) in images_of(&service.name, &spec.container) {
+            let Some(pin) = pins.get(&key) else { continue };
+            let nodes = state
+                .nodes
+                .values()
+                .filter(|it| it.state() == NodeState::Ready && planned.contains(it.name()));
+            let delivery = (
+                ContainerSpec {
+                    pin: Some(pin.clone()),
+                    ..image
+                },
+                BTreeSet::new(),
+            );
+            by_image
+                .entry(&pin.id)
+                .or_insert(delivery)
+                .1
+                .extend(nodes.map(|node| node.id.clone()));
+        }
+    }
+    by_image.into_values().collect()
+}
+
+/// Returns whether a service gets an image that its current version does not have.
+fn has_new_image(state: &State, stack: &Stack, pins: &BTreeMap<String, ImagePin>) -> bool {
+    stack.services.iter().any(|(name, spec)| {
+        let deployed = state.service_named(&stack.name, name);
+        let is_deployed = |pin: &ImagePin| {
+            deployed.is_some_and(|it| it.spec.container.pins().any(|known| known.is_same(pin)))
+        };
+        images_of(name, &spec.container)
+            .iter()
+            .filter_map(|(key, _)| pins.get(key))
+            .any(|pin| !is_deployed(pin))
+    })
+}
+
+/// Brings new images to all planned nodes at once. Returns a warning for each failure that is tolerated.
+///
+/// # Errors
+///
+/// Fails if a node cannot get an image, and the deployment would replace or remove containers. Otherwise
+/// nothing is at stake, and the scheduler may find another node. Also fails if another command has changed
+/// the services meanwhile, which this older one must not undo.
+pub(in crate::x) async fn prefetch(
+    context: &Context,
+    stack: &Stack,
+    options: &DeployOptions,
+) -> Result<Vec<String>, EngineError> {
+    let state = context.state();
+    if !prefetch::is_supported(&state) || !has_new_image(&state, stack, &options.pins) {
+        return Ok(Vec::new());
+    }
+    let inputs = (state.clone(), stack.clone(), options.clone());
+    let planned =
+        tasks::spawn_blocking(move || plan::deployment(&inputs.0, inputs.1, inputs.2, inputs.0.at));
+    // The deployment reports why it is refused.
+    let Ok(plan) = planned
+        .await
+        .map_err(|error| EngineError::internal(&error))?
+    else {
+        return Ok(Vec::new());
+    };
+    let deliveries = deliveries(&state, &plan, stack, &options.pins);
+    let results = join_all(
+        deliveries
+            .iter()
+            .map(|(spec, nodes)| prefetch::to_nodes(context, spec, &options.logins, nodes)),
+    )
+    .await;
+    let mut warnings = Vec::new();
+    for ((spec, _), errors) in deliveries.iter().zip(results) {
+        for (node, error) in errors {
+            let failure = failed_pull(name_of(&state, &node), &spec.image);
+            // A node that has failed in the meantime will not get the container.
+            if plan.stops_containers() && !matches!(error, EngineError::Unavailable(_)) {
+                return Err(EngineError::Conflict(format!(
+                    "{failure}, so nothing was changed: {error}"
+                )));
+            }
+            warnings.push(format!("{failure}: {error}"));
+        }
+    }
+    let selected = options.dependencies.select(stack, &options.services);
+    match selected
+        .iter()
+        .find(|name| has_changed(&state, &context.state(), &stack.name, name))
+    {
+        Some(name) => Err(EngineError::Conflict(format!(
+            "service {name} has changed while the images were being pulled, so nothing was deployed: run the command again if you still want it"
+        ))),
+        None => Ok(warnings),
+    }
+}
+
+fn has_changed(before: &State, now: &State, stack: &str, service: &str) -> bool {
+    let intent = |state: &State| {
+        let service = state
+            .service_named(stack, service)
+            .filter(|it| it.removal.is_none())?;
+        Some((
+            service.id.clone(),
+            service.version,
+            service.spec.mode,
+            service.stopped_slots.clone(),
+        ))
+    };
+    intent(before) != intent(now)
+}
+
+fn name_of<'a>(state: &'a State, node: &'a NodeId) -> &'a str {
+    state
+        .nodes
+        .get(node)
+        .map_or(node.as_str(), |node| node.name())
+}
+
+/// Returns the transfers that a plan needs.
+pub(in crate::x) async fn transfers(
+    context: &Context,
+    plan: &Plan,
+    stack: &Stack,
+    pins: &BTreeMap<String, ImagePin>,
+) -> Vec<PlannedTransfer> {
+    let (state, mut transfers) = (context.state(), Vec::new());
+    if !prefetch::is_supported(&state) {
+        return transfers;
+    }
+    for (spec, nodes) in deliveries(&state, plan, stack, pins) {
+        let id = spec.pin.as_ref().map_or("", |pin| &pin.id);
+        let (image, mut sizes) = (context.images.resolve(id).ok(), BTreeMap::new());
+        for node in &nodes {
+            if state
+                .node_tasks(node)
+                .any(|task| task.status.image_id.as_deref() == Some(id))
+            {
+                continue;
+            }
+            let bytes = match &image {
+                // The plan says that the size is unknown.
+                Some(image) => measure(context, image, &spec.image, node, &mut sizes)
+                    .await
+                    .ok(),
+                None => None,
+            };
+            if bytes != Some(0) {
+                transfers.push(PlannedTransfer {
+                    image: spec.image.clone(),
+                    node: name_of(&state, node).to_owned(),
+                    bytes,
+                });
+            }
+        }
+    }
+    transfers
+}
+
+/// Encodes the layers that a node lacks. `sizes` remembers the result for each layer and its bases.
+async fn measure(
+    context: &Context,
+    image: &Image,
+    name: &str,
+    node: &NodeId,
+    sizes: &mut BTreeMap<(String, Vec<String>), u64>,
+) -> Result<u64, EngineError> {
+    let layers = BTreeSet::from_iter(image.config.diff_ids.iter().copied());
+    let request = InventoryRequest {
+        name: name.to_owned(),
+        layers: layers.iter().map(ToString::to_string).collect(),
+    };
+    let Inventory { known, bases } = match proxy::node_target(context, &context.state(), node) {
+        Some(target) => proxy::post_json(context, &target, "/x/images/inventory", &request).await?,
+        None => inventory(context, &request)?,
+    };
+    let mut total = 0;
+    for layer in &layers - &BTreeSet::from_iter(digests(&known)?) {
+        let key = (layer.to_string(), bases.clone());
+        let size = match sizes.get(&key) {
+            Some(size) => *size,
+            None => {
+                context
+                    .images
+                    .transfer_size(&image.id, layer, &digests(&bases)?)
+                    .await?
+            }
+        };
+        sizes.insert(key, size);
+        total += size;
+    }
+    Ok(total)
+}

@@ -1,0 +1,143 @@
+//! Keeps this node's disk from filling: deduplicates layers, and removes unused images and build cache.
+//!
+//! As with the kubelet, the age of an image counts from when this process first saw it unused.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use nix::sys::statvfs::statvfs;
+use wharfie_builder::PruneSelection;
+use wharfie_compose::settings::ImageGcSettings;
+use wharfie_image::{ComparedLayers, Image, ImageId};
+use wharfie_sys::tasks;
+
+use crate::Context;
+use crate::docker::images::publish_removal;
+use crate::error::EngineError;
+
+const DEDUP_INTERVAL: Duration = Duration::from_secs(10);
+const MAX_COLLECTION_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Runs for the lifetime of the node.
+pub async fn collect_images(context: Arc<Context>, settings: ImageGcSettings) {
+    let (mut compared, mut unused_since) = (ComparedLayers::default(), BTreeMap::new());
+    let mut collected_at = Instant::now();
+    loop {
+        tokio::time::sleep(
+            settings
+                .min_age
+                .clamp(Duration::from_secs(1), DEDUP_INTERVAL),
+        )
+        .await;
+        context.images.finish_removals().await;
+        let (images, active) = (context.images.clone(), active_images(&context));
+        let deduplicated = tasks::spawn_blocking(move || {
+            images.deduplicate(&active, &mut compared);
+            compared
+        });
+        compared = deduplicated.await.unwrap_or_default();
+        if collected_at.elapsed() >= settings.min_age.min(MAX_COLLECTION_INTERVAL) {
+            collected_at = Instant::now();
+            if let Err(error) = collect(&context, settings, &mut unused_since).await {
+                tracing::warn!(%error, "cannot remove unused images");
+            }
+        }
+    }
+}
+
+/// Returns the current images of all services, which may get a container here at any moment.
+fn active_images(context: &Context) -> BTreeSet<ImageId> {
+    let state = context.state();
+    let pins = state
+        .services
+        .values()
+        .flat_map(|service| service.spec.container.pins());
+    pins.filter_map(|pin| pin.id.parse().ok()).collect()
+}
+
+async fn collect(
+    context: &Context,
+    settings: ImageGcSettings,
+    unused_since: &mut BTreeMap<ImageId, Instant>,
+) -> Result<(), EngineError> {
+    let is_short = bytes_above(context, settings.high_threshold)? > 0;
+    let excess = || {
+        if is_short {
+            bytes_above(context, settings.low_threshold)
+        } else {
+            Ok(0)
+        }
+    };
+    // The cache comes first: it holds the layers of built images, and needs no manager.
+    if let Some(age) = settings.max_age {
+        prune_cache(context, age, 0).await?;
+    }
+    if let bytes @ 1.. = excess()? {
+        prune_cache(
+            context,
+            settings.min_age,
+            context.images.free_space()? + bytes,
+        )
+        .await?;
+    }
+    let (before, now) = (std::mem::take(unused_since), Instant::now());
+    let mut images = Vec::from_iter(unused(context).await?.iter().map(|it| {
+        (
+            before.get(&it.id).copied().unwrap_or(now),
+            it.updated,
+            it.id,
+        )
+    }));
+    images.sort();
+    unused_since.extend(images.iter().map(|(since, _, id)| (*id, *since)));
+    for (since, _, id) in images {
+        let age = now - since;
+        if age > settings.min_age
+            && (settings.max_age.is_some_and(|limit| age >= limit) || excess()? > 0)
+        {
+            remove(context, id).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn prune_cache(
+    context: &Context,
+    unused_for: Duration,
+    min_free_space: u64,
+) -> Result<(), EngineError> {
+    let mut selection = PruneSelection::default();
+    (selection.unused_for, selection.min_free_space) = (unused_for, min_free_space);
+    if !context.builder.cache_usage().await.is_empty() {
+        context.builder.prune(&selection).await?;
+    }
+    Ok(())
+}
+
+/// Returns how many bytes the disk uses beyond a percentage, computed as df(1) does.
+fn bytes_above(context: &Context, percent: u8) -> Result<u64, EngineError> {
+    let disk =
+        statvfs(&context.images.layers_root()).map_err(|error| EngineError::internal(&error))?;
+    let used = disk.blocks().saturating_sub(disk.blocks_free());
+    let allowed = (used + disk.blocks_available()) * u64::from(percent) / 100;
+    Ok(used.saturating_sub(allowed) * disk.fragment_size())
+}
+
+pub(super) async fn unused(context: &Context) -> Result<Vec<Arc<Image>>, EngineError> {
+    context
+        .puller
+        .peer_images()
+        .unused()
+        .await
+        .map_err(|error| EngineError::Unavailable(error.to_string()))
+}
+
+pub(super) async fn remove(context: &Context, image: ImageId) -> Result<(), EngineError> {
+    let removed = context.images.collect(image).await?;
+    if !removed.is_empty() {
+        tracing::info!(%image, "removed an unused image");
+        publish_removal(context, &removed);
+    }
+    Ok(())
+}

@@ -1,0 +1,129 @@
+//! Asks every node about its pulls and its disk, and prunes images across the cluster.
+
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, join_all};
+use scheduler::status::PullStatus;
+use tokio::time::timeout;
+use wharfie_api_types::x::image::{NodeDiskUsage, NodePrune, NodeResult};
+use wharfie_builder::PruneSelection;
+
+use super::gc;
+use crate::Context;
+use crate::error::EngineError;
+use crate::proxy::{self, Target};
+
+/// A silent node must not freeze the progress of the others.
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Runs `ask` for all nodes of a cluster at once. It gets `None` for this node.
+async fn on_each<'a, T>(
+    context: &Context,
+    ask: impl Fn(Option<Target>) -> BoxFuture<'a, Result<T, EngineError>>,
+) -> Vec<NodeResult<T>> {
+    let (state, mut requests) = (context.state(), Vec::new());
+    for node in state.nodes.values().filter(|_| state.nodes.len() > 1) {
+        let target = proxy::node_target(context, &state, &node.id);
+        let request = (target.is_some() || node.id == context.node).then(|| ask(target));
+        let node = node.name().to_owned();
+        requests.push(async move {
+            let Some(request) = request else {
+                return NodeResult {
+                    node,
+                    value: None,
+                    error: "the node is down".to_owned(),
+                };
+            };
+            let result = request.await;
+            let error = result
+                .as_ref()
+                .err()
+                .map(ToString::to_string)
+                .unwrap_or_default();
+            NodeResult {
+                node,
+                value: result.ok(),
+                error,
+            }
+        });
+    }
+    let mut results = join_all(requests).await;
+    results.sort_by(|one, other| one.node.cmp(&other.node));
+    results
+}
+
+/// `GET /x/images/pulls`
+pub(in crate::x) async fn pulls(context: &Context) -> Vec<NodeResult<Vec<PullStatus>>> {
+    let ask = |target: Option<Target>| async move {
+        let Some(target) = target else {
+            return Ok(context.puller.status().await);
+        };
+        let response = timeout(
+            PROGRESS_TIMEOUT,
+            proxy::get_json(context, &target, "/x/host/images/pulls"),
+        )
+        .await;
+        response.map_err(|_| EngineError::Unavailable("the node is not responding".to_owned()))?
+    };
+    on_each(context, |target| ask(target).boxed()).await
+}
+
+/// `GET /x/images/usage`
+pub(in crate::x) async fn usage(context: &Context) -> Vec<NodeResult<NodeDiskUsage>> {
+    on_each(context, |target| match target {
+        Some(target) => {
+            async move { proxy::get_json(context, &target, "/x/host/images/usage").await }.boxed()
+        }
+        None => own_usage(context).boxed(),
+    })
+    .await
+}
+
+/// `POST /x/images/prune`
+pub(in crate::x) async fn prune(context: &Context, what: NodePrune) -> Vec<NodeResult<u64>> {
+    on_each(context, |target| match target {
+        Some(target) => {
+            async move { proxy::post_job(context, &target, "/x/host/images/prune", &what).await }
+                .boxed()
+        }
+        // Docker's endpoints prune this node.
+        None => async { Ok(0) }.boxed(),
+    })
+    .await
+}
+
+/// `GET /x/host/images/usage`
+pub(in crate::x) async fn own_usage(context: &Context) -> Result<NodeDiskUsage, EngineError> {
+    let images = &context.images;
+    Ok(NodeDiskUsage {
+        images: images.list().len(),
+        image_bytes: images.layer_bytes().saturating_sub(images.cached_bytes()),
+        reclaimable_bytes: images.exclusive_bytes(&gc::unused(context).await?),
+        build_cache_bytes: context
+            .builder
+            .cache_usage()
+            .await
+            .iter()
+            .map(|part| part.size)
+            .sum(),
+        free_bytes: images.free_space()?,
+    })
+}
+
+/// `POST /x/host/images/prune`
+pub(in crate::x) async fn prune_own(
+    context: &Context,
+    what: NodePrune,
+) -> Result<u64, EngineError> {
+    if what == NodePrune::BuildCache {
+        return Ok(context.builder.prune(&PruneSelection::default()).await?);
+    }
+    let before = context.images.layer_bytes();
+    for image in gc::unused(context).await? {
+        if image.tags.is_empty() || what == NodePrune::UnusedImages {
+            gc::remove(context, image.id).await?;
+        }
+    }
+    Ok(before.saturating_sub(context.images.layer_bytes()))
+}

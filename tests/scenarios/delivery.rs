@@ -1,0 +1,285 @@
+//! Tests how images reach nodes, how much space they take there, and when they are removed.
+
+use std::fs;
+
+use crate::registry::Registry;
+use crate::support::cluster::{Cluster, REGISTRY};
+use crate::support::{Host, eventually};
+
+const MEGABYTE: u64 = 1_000_000;
+const FILE: &str = "services: {web: {image: 'own.invalid/app:1', init: true, command: sleep 9999, deploy: {mode: global}}}";
+
+/// Builds an image whose `COPY` layer has a version, and noise that stays the same on this host.
+fn build(host: &Host, megabytes: u64, version: &str) {
+    let context = host.path("context");
+    fs::create_dir_all(&context).unwrap();
+    fs::write(
+        context.join("Dockerfile"),
+        "FROM busybox:1.35\nCOPY . /app\n",
+    )
+    .unwrap();
+    fs::write(context.join("version"), version).unwrap();
+    let context = context.display();
+    host.shell(&format!("cd {context}; [ -e noise{megabytes} ] || head -c {megabytes}MB /dev/urandom >noise{megabytes}; touch *; md5sum noise* >sums")).succeeds();
+    host.wharfie(&format!("image build -q -t own.invalid/app:1 {context}"))
+        .succeeds();
+}
+
+/// Verifies the noise, and returns the version.
+fn version(host: &Host) -> String {
+    host.exec("app", "web", "cd /app && md5sum -sc sums && cat version")
+        .succeeds()
+        .stdout
+}
+
+fn image_count(host: &Host) -> usize {
+    host.wharfie("image ls -aq")
+        .succeeds()
+        .stdout
+        .lines()
+        .count()
+}
+
+#[track_caller]
+fn wait_for_images(host: &Host, count: usize) {
+    eventually("the node has the expected images", || {
+        (image_count(host) == count)
+            .then_some(())
+            .ok_or_else(|| host.wharfie("image ls -a").stdout)
+    });
+}
+
+#[test]
+fn the_source_sends_one_copy_and_a_change_costs_only_its_bytes() {
+    let cluster = Cluster::of(1, 3);
+    let host = cluster.host(0);
+    build(host, 12, "one");
+    cluster.slow_down(0, 16_000);
+    let traffic = cluster.traffic(|| {
+        drop(
+            host.compose("app", FILE, "up -d")
+                .succeeds()
+                .says("on node3 Pulling"),
+        )
+    });
+    assert!(traffic[0].1 < 18 * MEGABYTE, "{traffic:?}");
+    cluster.speed_up(0);
+
+    build(host, 12, "two");
+    host.compose("app", FILE, "plan")
+        .succeeds()
+        .says("B to node2")
+        .never_says("MB to")
+        .says("readiness cannot be known");
+    let traffic = cluster.traffic(|| drop(host.compose("app", FILE, "up -d").succeeds()));
+    assert!(
+        traffic[1..]
+            .iter()
+            .all(|(received, _)| *received < MEGABYTE),
+        "{traffic:?}"
+    );
+    assert_eq!(version(host), "two");
+
+    eventually("the versions share their files", || {
+        let used = [0, 1, 2, 3].map(|index| cluster.host(index).disk_usage("data/images"));
+        used.iter()
+            .all(|it| *it < 16 * MEGABYTE)
+            .then_some(())
+            .ok_or(format!("{used:?}"))
+    });
+    host.compose("app", FILE, "rollback").succeeds();
+    assert_eq!(version(host), "one");
+    host.wharfie("-p app down").succeeds();
+}
+
+#[test]
+fn an_image_that_one_node_cannot_get_stops_nothing() {
+    let cluster = Cluster::with_small_disks(1, 1);
+    let host = cluster.host(0);
+    build(host, 1, "one");
+    host.compose("app", FILE, "up -d").succeeds();
+    let containers = || host.wharfie("-p app ps -aq").stdout;
+    let (before, filler) = (containers(), cluster.host(1).path("data/filler"));
+    cluster
+        .host(1)
+        .shell(&format!("head -c 17MB /dev/zero >{}", filler.display()))
+        .succeeds();
+    build(host, 6, "two");
+    host.compose("app", FILE, "up -d")
+        .fails_with(1)
+        .says("node node1 cannot get image")
+        .says("no space left");
+    assert_eq!(containers(), before);
+
+    cluster
+        .host(1)
+        .shell(&format!("rm {}", filler.display()))
+        .succeeds();
+    host.compose("app", FILE, "up -d").succeeds();
+    assert_eq!(version(host), "two");
+    host.wharfie("-p app down").succeeds();
+}
+
+#[test]
+fn a_missing_image_keeps_the_other_services_from_being_updated() {
+    let host = Host::new();
+    let file = |seconds: u32, image: &str| {
+        format!(
+            "services:\n  a: {{image: 'busybox:1.35', init: true, command: sleep {seconds}}}\n  b: {{image: '{image}', init: true, command: sleep 9999}}"
+        )
+    };
+    host.compose("app", &file(9998, "busybox:1.35"), "up -d")
+        .succeeds();
+    let before = host.wharfie("-p app ps -aq").stdout;
+    host.compose("app", &file(9999, "127.0.0.1:1/typo"), "up -d")
+        .fails_with(1);
+    assert_eq!(host.wharfie("-p app ps -aq").stdout, before);
+    host.wharfie("-p app down").succeeds();
+}
+
+#[test]
+fn one_node_pulls_from_the_registry() {
+    let cluster = Cluster::without_images(1, 2);
+    let registry = Registry::serve(cluster.switch(), &format!("http://{REGISTRY}"), "", "", "");
+    registry.push(cluster.switch(), "app", "1", "one");
+    cluster
+        .host(0)
+        .compose("app", &FILE.replace("own.invalid", REGISTRY), "up -d")
+        .succeeds();
+    let has_download =
+        |index: &usize| cluster.host(*index).disk_usage("data/images/blobs") > MEGABYTE / 2;
+    assert_eq!((0..3).filter(has_download).count(), 1);
+    cluster.host(0).wharfie("-p app down").succeeds();
+}
+
+#[test]
+fn a_deployed_image_gets_a_second_copy_which_only_a_later_prune_removes() {
+    let cluster = Cluster::of(1, 1);
+    let (host, worker) = (cluster.host(0), cluster.host(1));
+    build(host, 1, "one");
+    host.compose("app", &FILE.replace("mode: global", "replicas: 0"), "up -d")
+        .succeeds();
+    wait_for_images(worker, 2);
+    host.wharfie("image prune -f")
+        .succeeds()
+        .never_says("node1");
+    host.wharfie("-p app down").succeeds();
+
+    let usage = host.wharfie("system df").succeeds().stdout;
+    let reclaimable = usage
+        .split_once("node1")
+        .unwrap()
+        .1
+        .split_whitespace()
+        .nth(2)
+        .unwrap();
+    host.wharfie("image prune -af")
+        .succeeds()
+        .says(&format!("Reclaimed on node1: {reclaimable}"));
+    assert_eq!(image_count(worker), 1, "a user has imported busybox there");
+}
+
+#[test]
+fn a_build_finds_its_base_on_another_manager() {
+    let cluster = Cluster::of(2, 0);
+    let context = cluster.host(1).path("child");
+    fs::create_dir(&context).unwrap();
+    for version in ["one", "two"] {
+        build(cluster.host(0), 1, version);
+        fs::write(
+            context.join("Dockerfile"),
+            format!("FROM own.invalid/app:1\nRUN grep {version} /app/version\n"),
+        )
+        .unwrap();
+        cluster
+            .host(1)
+            .wharfie(&format!("image build {}", context.display()))
+            .succeeds();
+    }
+}
+
+#[test]
+fn a_node_collects_only_the_images_that_nothing_needs() {
+    let mut cluster = Cluster::hosts(2);
+    for (index, rule) in ["max-age: 15s", "high-threshold: 0, low-threshold: 0"]
+        .into_iter()
+        .enumerate()
+    {
+        let host = cluster.host_mut(index);
+        fs::write(
+            host.path("agent.yaml"),
+            format!("image-gc: {{min-age: 5s, {rule}}}"),
+        )
+        .unwrap();
+        host.options = vec![format!(
+            "--config-file={}",
+            host.path("agent.yaml").display()
+        )];
+        host.start_agent();
+        host.import("busybox", "busybox:1.35", &[]);
+    }
+    cluster.found(1);
+    let (host, worker) = (cluster.host(0), cluster.host(1));
+    build(host, 1, "one");
+    host.compose("app", FILE, "up -d").succeeds();
+    build(host, 1, "never deployed");
+    build(host, 1, "two");
+    host.compose("app", FILE, "up -d").succeeds();
+    wait_for_images(host, 3);
+    assert_eq!(image_count(worker), 3);
+    host.compose("app", FILE, "rollback").succeeds();
+    assert_eq!(version(host), "one");
+
+    host.wharfie("-p app down").succeeds();
+    wait_for_images(worker, 1);
+    wait_for_images(host, 2);
+}
+
+#[test]
+fn a_backup_with_images_runs_on_an_empty_host() {
+    let mut cluster = Cluster::nodes(2);
+    let (host, file) = (cluster.host(0), cluster.switch().path("backup"));
+    host.import("busybox", "busybox:1.35", &[]);
+    build(host, 5, "one");
+    host.compose(
+        "app",
+        &FILE.replace("init: true", "init: true, restart: always"),
+        "up -d",
+    )
+    .succeeds();
+    host.wharfie(&format!("cluster backup --images {}", file.display()))
+        .succeeds();
+    cluster.power_off(0);
+
+    let host = cluster.host(1);
+    host.wharfie(&format!("cluster restore {}", file.display()))
+        .succeeds();
+    host.wharfie("-p app start --wait").succeeds();
+    assert_eq!(version(host), "one");
+    host.wharfie("-p app down").succeeds();
+}
+
+#[test]
+fn an_update_that_is_still_pulling_does_not_undo_a_later_command() {
+    let cluster = Cluster::of(1, 1);
+    let host = cluster.host(0);
+    build(host, 1, "one");
+    host.compose("app", FILE, "up -d").succeeds();
+    build(host, 30, "two");
+    cluster.slow_down(1, 8_000);
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            host.compose("app", FILE, "up -d")
+                .fails_with(1)
+                .says("service web has changed")
+        });
+        eventually("the layer is on its way", || {
+            (cluster.host(1).disk_usage("data/images/tmp") > MEGABYTE)
+                .then_some(())
+                .ok_or(String::new())
+        });
+        host.wharfie("-p app down").succeeds();
+        cluster.speed_up(1);
+    });
+    host.leaves_nothing();
+}
