@@ -1,6 +1,7 @@
 //! Docker, as `tests/install.sh` provides it: the client, Docker Compose, and a dockerd on a test
 //! machine.
 
+use std::borrow::Borrow;
 use std::fs;
 use std::process::{Child, Command, Stdio};
 
@@ -36,16 +37,24 @@ pub(crate) fn compose() -> Option<String> {
     found
 }
 
-/// Debian's dockerd on a machine of its own, with busybox as its only image.
-pub(crate) struct Dockerd {
+/// Debian's dockerd, with busybox as its only image.
+pub(crate) struct Dockerd<H: Borrow<Host> = Host> {
     daemon: Child,
     /// The machine. It runs no node.
-    pub(crate) host: Host,
+    pub(crate) host: H,
 }
 
 impl Dockerd {
+    /// Starts dockerd on a machine of its own.
     pub(crate) fn start() -> Self {
-        let host = Host::bare();
+        Self::on(Host::bare())
+    }
+}
+
+impl<H: Borrow<Host>> Dockerd<H> {
+    /// Starts dockerd on a machine. Registries on a cluster's switch need no TLS.
+    pub(crate) fn on(machine: H) -> Self {
+        let host: &Host = machine.borrow();
         host.runs_another_engine();
         // dockerd and containerd use fixed paths below /run, whatever their options say.
         host.shell("mount -t tmpfs tmpfs /run").succeeds();
@@ -64,6 +73,7 @@ impl Dockerd {
             .arg(programs.join("sbin/dockerd"))
             .args(["--host", "unix:///run/docker.sock", "--host"])
             .arg(format!("unix://{}", host.path("docker.sock").display()))
+            .arg("--insecure-registry=10.77.0.0/24")
             .arg("--config-file")
             .arg(host.path("daemon.json"))
             .arg("--data-root")
@@ -80,11 +90,15 @@ impl Dockerd {
             .stderr(log)
             .spawn()
             .expect("nsenter(1) is part of util-linux");
-        let dockerd = Self { daemon, host };
+        let log = host.path("dockerd.log");
+        let dockerd = Self {
+            daemon,
+            host: machine,
+        };
         eventually("dockerd answers", || {
             match dockerd.docker(&["version"]).code {
                 0 => Ok(()),
-                _ => Err(fs::read_to_string(dockerd.host.path("dockerd.log")).unwrap_or_default()),
+                _ => Err(fs::read_to_string(&log).unwrap_or_default()),
             }
         });
         let busybox = image("busybox").display().to_string();
@@ -101,12 +115,15 @@ impl Dockerd {
 
     /// Returns the address of the Engine API, in the form of `DOCKER_HOST`.
     pub(crate) fn socket(&self) -> String {
-        format!("unix://{}", self.host.path("docker.sock").display())
+        format!(
+            "unix://{}",
+            self.host.borrow().path("docker.sock").display()
+        )
     }
 
     /// Builds a command that runs a client of this dockerd on its machine.
     pub(crate) fn command(&self, program: &str) -> Command {
-        let mut command = self.host.command(program);
+        let mut command = self.host.borrow().command(program);
         command
             .env("DOCKER_HOST", self.socket())
             .env("DOCKER_BUILDKIT", "1");
@@ -120,7 +137,7 @@ impl Dockerd {
     }
 }
 
-impl Drop for Dockerd {
+impl<H: Borrow<Host>> Drop for Dockerd<H> {
     fn drop(&mut self) {
         let containers = self.docker(&["ps", "--all", "--quiet"]).stdout;
         let mut remove = vec!["rm", "--force"];
