@@ -26,6 +26,7 @@
 mod action;
 mod check;
 mod clients;
+mod delivery;
 mod expired_copy;
 mod fault;
 mod history;

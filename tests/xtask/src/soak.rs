@@ -47,6 +47,8 @@ enum Suite {
     Chaos,
     /// Databases on local, shared and backed-up volumes, while their hosts fail
     Storage,
+    /// Changing images, while the nodes that send and receive them fail
+    Delivery,
     /// Real programs during updates, moves, restarts and backups
     Programs,
     /// Completed jobs, borrowed volumes and published ports during maintenance
@@ -64,7 +66,7 @@ impl Suite {
     fn weight(self) -> u64 {
         match self {
             Self::ComposeFiles | Self::Container | Self::Leases => 1,
-            Self::Build | Self::Bystanders | Self::Fuzz => 2,
+            Self::Build | Self::Delivery | Self::Bystanders | Self::Fuzz => 2,
             Self::Compose | Self::Programs | Self::Storage => 3,
             Self::Chaos | Self::Simulation => 5,
         }
@@ -79,6 +81,7 @@ impl Suite {
             Self::Build => ("differential", "build::agrees_with_buildkit"),
             Self::Chaos => ("chaos", "history_is_consistent"),
             Self::Storage => ("chaos", "storage::databases_survive_their_hosts"),
+            Self::Delivery => ("chaos", "delivery::images_arrive_unchanged"),
             Self::Programs => ("programs", "guarantees_hold"),
             Self::Bystanders => ("programs", "bystanders::are_left_alone"),
             Self::Simulation => ("simulation", "all_invariants_hold_under_faults"),
