@@ -13,8 +13,10 @@ use futures::StreamExt as _;
 use http::StatusCode;
 use tokio::io::{AsyncBufReadExt as _, Lines};
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::io::StreamReader;
+use tracing::info;
 use wharfie_api_types::x::host::{CopyPass, CopyReceipt};
 use wharfie_model::id::NodeId;
 use wharfie_sys::body::Body;
@@ -106,13 +108,15 @@ impl Transfer {
         // If the source has gone, its stream has the reason.
         let _ = self.pass_tx.send(Ok(response::json_line(&pass))).await;
         let (volume, [from, to]) = (&self.volume, &self.nodes);
+        let (start, mut bytes) = (Instant::now(), 0);
         let text = tokio::select! {
-            Err(error) = forward(&mut self.chunks, &mut self.chunk_tx) => {
+            Err(error) = forward(&mut self.chunks, &mut self.chunk_tx, &mut bytes) => {
                 let error = ErrorChain(&error);
                 format!("cannot read volume {volume} on node {from}, where it stays: {error}")
             }
             line = self.receipts.next_line() => {
                 let Err(error) = check_receipt(line, pass) else {
+                    info!(volume, ?pass, bytes, took = ?start.elapsed(), "copied a volume's changes");
                     return Ok(());
                 };
                 let error = ErrorChain(&error);
@@ -123,13 +127,19 @@ impl Transfer {
     }
 }
 
-/// Forwards chunks until the source ends or the destination has gone. Canceling it loses no chunk.
-async fn forward(chunks: &mut Chunks, chunk_tx: &mut Option<BodySender>) -> io::Result<()> {
+/// Forwards and counts bytes until the source ends or the destination has gone. Canceling it loses no chunk.
+async fn forward(
+    chunks: &mut Chunks,
+    chunk_tx: &mut Option<BodySender>,
+    bytes: &mut usize,
+) -> io::Result<()> {
     if let Some(sender) = chunk_tx {
         while let Ok(permit) = sender.reserve().await
             && let Some(chunk) = chunks.next().await
         {
-            permit.send(Ok(chunk?));
+            let chunk = chunk?;
+            *bytes += chunk.len();
+            permit.send(Ok(chunk));
         }
     }
     *chunk_tx = None;
