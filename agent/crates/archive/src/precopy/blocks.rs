@@ -7,6 +7,8 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::fs::FileExt as _;
 
+use twox_hash::XxHash3_128;
+
 use super::instruction::Instruction;
 use crate::{parallel, sparse};
 
@@ -22,7 +24,7 @@ const BATCH_BYTES: usize = 256 << 10;
 const HEARTBEAT_BYTES: usize = 64 << 20;
 const MIN_BYTES_PER_THREAD: usize = 4 << 20;
 
-/// The first half of a BLAKE3 hash.
+/// A 128-bit XXH3 hash. As bytes, it needs no padding in a [`Block`].
 type Digest = [u8; 16];
 /// An offset, and the digest of the bytes there.
 type Block = (u64, Digest);
@@ -34,6 +36,8 @@ pub(super) struct Blocks(Box<[Block]>);
 pub(super) struct Scanner {
     block_bytes: usize,
     since_heartbeat: usize,
+    /// Random and never sent, because XXH3 does not resist collisions for a known seed.
+    seed: u64,
 }
 
 impl Scanner {
@@ -43,6 +47,7 @@ impl Scanner {
         Self {
             block_bytes,
             since_heartbeat: 0,
+            seed: rand::random(),
         }
     }
 
@@ -106,10 +111,15 @@ impl Scanner {
         for batch in runs.flat_map(|run| run.chunks(batch_len)) {
             let bytes = &mut buffer[..(size - batch[0]).min((batch.len() * step) as u64) as usize];
             read_or_zero(file, bytes, batch[0])?;
-            blocks.extend(batch.iter().copied().zip(bytes.chunks(step).map(digest)));
+            let digests = bytes.chunks(step).map(|block| self.digest(block));
+            blocks.extend(batch.iter().copied().zip(digests));
             on_batch(batch[0], bytes)?;
         }
         Ok(blocks)
+    }
+
+    fn digest(&self, block: &[u8]) -> Digest {
+        XxHash3_128::oneshot_with_seed(self.seed, block).to_le_bytes()
     }
 
     /// Returns the blocks that have data in the file or in its copy: data can become a hole.
@@ -134,12 +144,6 @@ impl Scanner {
         Instruction::Data { offset: 0 }.write(&[], output)?;
         output.flush()
     }
-}
-
-fn digest(block: &[u8]) -> Digest {
-    let mut digest = Digest::default();
-    digest.copy_from_slice(&blake3::hash(block).as_bytes()[..size_of::<Digest>()]);
-    digest
 }
 
 /// Fills the buffer with zeros if the file has shrunk. Its new change time has it read again.
