@@ -15,8 +15,10 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::io;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
+use ipnet::IpNet;
 use reqwest::{Certificate, Identity, Url};
 
 use super::super::reference::Reference;
@@ -27,7 +29,7 @@ use crate::error::registry::RegistryError;
 pub struct RegistryHosts {
     /// The `certs.d` directories, the first one with certificates of a host wins.
     directories: Vec<PathBuf>,
-    /// `host` or `host:port` of registries without TLS.
+    /// `host`, `host:port` or a subnet of registries without TLS.
     insecure: BTreeSet<String>,
     /// `https://HOST[:PORT]`, asked in this order before Docker Hub itself.
     mirrors: Vec<Url>,
@@ -50,7 +52,7 @@ pub(super) struct Certificates {
 
 impl RegistryHosts {
     /// Returns the hosts as configured on this machine. `insecure` lists registries without TLS, as
-    /// `host` or `host:port`.
+    /// `host`, `host:port` or a subnet in CIDR notation.
     pub fn of_system(insecure: impl IntoIterator<Item = String>) -> Self {
         Self {
             directories: vec!["/etc/wharfie/certs.d".into(), "/etc/docker/certs.d".into()],
@@ -87,11 +89,18 @@ impl RegistryHosts {
         let registry = reference.registry();
         match self.directory(registry) {
             Some(directory) => Transport::Tls(Some(directory)),
-            None if reference.is_loopback() || self.insecure.contains(registry) => {
-                Transport::PlainHttp
-            }
+            None if reference.is_loopback() || self.is_insecure(registry) => Transport::PlainHttp,
             None => Transport::Tls(None),
         }
+    }
+
+    /// A subnet matches only a registry that is named by its address: DNS must not turn off TLS.
+    fn is_insecure(&self, registry: &str) -> bool {
+        let address = (registry.parse().map(|it: SocketAddr| it.ip()))
+            .or_else(|_| registry.trim_matches(['[', ']']).parse::<IpAddr>());
+        let mut subnets = (self.insecure.iter()).filter_map(|it| it.parse::<IpNet>().ok());
+        self.insecure.contains(registry)
+            || address.is_ok_and(|address| subnets.any(|subnet| subnet.contains(&address)))
     }
 }
 
@@ -164,7 +173,9 @@ mod tests {
         }
         let hosts = RegistryHosts {
             directories: vec![ours.clone(), dockers.clone()],
-            insecure: ["lab.example.org:5000".to_owned()].into(),
+            insecure: ["lab.example.org:5000", "10.1.0.0/16"]
+                .map(str::to_owned)
+                .into(),
             mirrors: Vec::new(),
         };
         let check = |image: &str, expected: Transport| {
@@ -175,6 +186,9 @@ mod tests {
         check("lab.example.org:5000/app", Transport::PlainHttp);
         check("lab.example.org/app", Transport::Tls(None));
         check("sub.lab.example.org:5000/app", Transport::Tls(None));
+        check("10.1.2.3:5000/app", Transport::PlainHttp);
+        check("10.1.2.3/app", Transport::PlainHttp);
+        check("10.2.2.3:5000/app", Transport::Tls(None));
         check("localhost:5000/app", Transport::PlainHttp);
         check(
             "127.0.0.1:5000/app",
