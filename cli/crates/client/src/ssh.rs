@@ -45,11 +45,15 @@ impl SshAddress {
 
     pub(super) fn open(&self) -> io::Result<SshConnection> {
         let mut command = Command::new("ssh");
-        let control = control_directory().join("wharfie-%C");
-        command
-            .args(["-o", "ControlMaster=auto", "-o", "ControlPersist=60"])
-            .arg("-o")
-            .arg(format!("ControlPath={}", control.display()));
+        let directory = control_directory();
+        // ssh(1) fails if it cannot create the control socket.
+        if directory.is_dir() {
+            let control = directory.join("wharfie-%C");
+            command
+                .args(["-o", "ControlMaster=auto", "-o", "ControlPersist=60"])
+                .arg("-o")
+                .arg(format!("ControlPath={}", control.display()));
+        }
         if let Some(port) = self.port {
             command.arg("-p").arg(port.to_string());
         }
