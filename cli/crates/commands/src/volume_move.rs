@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use hyper::{Method, StatusCode};
 use wharfie_api_types::x::volume::MoveRequest;
-use wharfie_client::Client;
+use wharfie_client::{ApiError, Client};
 use wharfie_output as output;
 
 use crate::backup::RunningBefore;
@@ -36,6 +36,10 @@ impl VolumeMover {
                 }
                 tokio::time::sleep(RETRY_DELAY).await;
                 return Ok(false);
+            }
+            Err(error @ ApiError::Broken(_)) => {
+                let hint = "The move may have finished. `wharfie volume ls` shows which node has the data.";
+                return Err(CliError::from(error).hint(hint));
             }
             result => result?,
         }
