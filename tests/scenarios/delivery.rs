@@ -3,7 +3,7 @@
 use std::fs;
 
 use crate::registry::Registry;
-use crate::support::cluster::{Cluster, REGISTRY};
+use crate::support::cluster::{Cluster, REGISTRY, secs};
 use crate::support::{Host, eventually};
 
 const MEGABYTE: u64 = 1_000_000;
@@ -196,6 +196,43 @@ fn a_build_finds_its_base_on_another_manager() {
             .wharfie(&format!("image build {}", context.display()))
             .succeeds();
     }
+}
+
+#[test]
+fn a_deployed_copy_does_not_hide_a_later_build_on_another_manager() {
+    let cluster = Cluster::of(2, 0);
+    let (builder, other) = (cluster.host(0), cluster.host(1));
+    build(builder, 1, "one");
+    builder.compose("app", FILE, "up -d").succeeds();
+    // Images are compared by the second in which they got their name.
+    std::thread::sleep(secs(2));
+    build(builder, 1, "two");
+
+    let context = other.path("child");
+    fs::create_dir(&context).unwrap();
+    let dockerfile = "FROM own.invalid/app:1\nRUN grep two /app/version\n";
+    fs::write(context.join("Dockerfile"), dockerfile).unwrap();
+    let line = format!("image build {}", context.display());
+    other.wharfie(&line).succeeds();
+    other.compose("app", FILE, "up -d").succeeds();
+    assert_eq!(version(other), "two");
+    other.wharfie("-p app down").succeeds();
+}
+
+#[test]
+fn a_deployment_leaves_a_users_image_its_name() {
+    let cluster = Cluster::of(2, 0);
+    let (builder, other) = (cluster.host(0), cluster.host(1));
+    build(other, 1, "mine");
+    std::thread::sleep(secs(2));
+    build(builder, 1, "one");
+    builder.compose("app", FILE, "up -d").succeeds();
+
+    let run = other.wharfie("container run --rm own.invalid/app:1 cat /app/version");
+    assert_eq!(run.succeeds().stdout, "mine");
+    other.compose("app", FILE, "up -d").succeeds();
+    assert_eq!(version(other), "one", "the stack's image is newer");
+    other.wharfie("-p app down").succeeds();
 }
 
 #[test]

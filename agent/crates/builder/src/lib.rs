@@ -432,22 +432,20 @@ impl Builder {
                     .iter()
                     .max_by_key(|image| platform.suitability(&image.config.platform))
             });
-        let known = match known {
-            None if built.is_none() && policy == PullPolicy::Missing => {
-                let pulled = self
-                    .puller
-                    .peer_images()
-                    .pull_built(&wanted.reference, &platform)
-                    .await;
-                pulled
-                    .map_err(|error| {
-                        failed(ImageError::Interrupted {
-                            reason: error.to_string(),
-                        })
-                    })?
-                    .filter(|image| suits(image))
-            }
-            known => known,
+        // A copy that a deployment has left here may be older than another manager's build.
+        let may_be_elsewhere = (known.as_ref()).map_or(policy == PullPolicy::Missing, |image| {
+            self.images.is_cached(&image.id)
+        });
+        let known = if built.is_none() && may_be_elsewhere {
+            let peer_images = self.puller.peer_images();
+            let pulled = peer_images.pull_built(&wanted.reference, &platform).await;
+            let pulled = pulled.map_err(|error| {
+                let reason = error.to_string();
+                failed(ImageError::Interrupted { reason })
+            })?;
+            pulled.filter(|image| suits(image)).or(known)
+        } else {
+            known
         };
         let image = match (built, known) {
             // The node's policy has checked the bases of that build.

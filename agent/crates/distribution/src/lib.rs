@@ -100,8 +100,9 @@ pub struct PeerImages {
 pub enum PeerImageError {
     #[error("cannot find the nodes that have {image}, because no manager responded: {reason}")]
     NoManager { image: String, reason: String },
-    #[error("no node has {image}")]
-    NotFound { image: String },
+    /// A node may have another image under the same name.
+    #[error("no node has {image} with the deployed ID {id}")]
+    NotFound { image: String, id: String },
     /// Some nodes have the image, and all of them failed to send it.
     #[error("cannot pull {image} from another node: {reason}")]
     Failed { image: String, reason: String },
@@ -118,6 +119,9 @@ pub struct LocalImage {
     /// The time at which it was pushed to that node's registry.
     #[serde(default)]
     pub pushed: Option<u64>,
+    /// Whether that node has pulled it on its own, so that no user has given it the name there.
+    #[serde(default)]
+    pub is_cached: bool,
     /// Exposed ports, such as `80/tcp`.
     #[serde(default)]
     pub exposed_ports: BTreeSet<String>,
@@ -206,6 +210,7 @@ impl PeerImages {
             pin: pin_of(&image, name),
             updated: image.updated,
             pushed: self.images.pushed_at(name),
+            is_cached: self.images.is_cached(&image.id),
             exposed_ports: image.config.defaults.exposed_ports.clone(),
         })
     }

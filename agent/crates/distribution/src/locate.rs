@@ -204,7 +204,20 @@ impl PeerImages {
     /// Resolves a name on the other managers. If they have different images, the latest takes
     /// precedence.
     pub async fn resolve_on_managers(&self, name: &str) -> Option<LocalImage> {
-        Some(self.resolve_on(self.other_managers(), name).await?.0)
+        Some(latest(self.resolve_on(self.other_managers(), name).await)?.0)
+    }
+
+    /// Resolves a name on this node. Unless a user or a registry has provided that image, a later build
+    /// or load on another manager takes precedence: a deployment's copy may be outdated.
+    pub async fn resolve_with_builds(&self, name: &str) -> Option<LocalImage> {
+        let local = self.resolve_locally(name);
+        if (local.as_ref()).is_some_and(|it| !it.is_cached || it.pin.digest.is_some()) {
+            return local;
+        }
+        let mut builds = self.resolve_on(self.other_managers(), name).await;
+        builds.retain(|(image, _)| !image.is_cached && image.pin.digest.is_none());
+        let build = latest(builds).map(|(image, _)| image);
+        local.into_iter().chain(build).max_by_key(|it| it.updated)
     }
 
     pub(super) fn other_managers(&self) -> Vec<PeerAddress> {
@@ -237,14 +250,10 @@ impl PeerImages {
     pub async fn resolve_on_workers(&self, name: &str) -> Option<(LocalImage, NodeId)> {
         let states = self.states.get()?;
         let workers = self.other_nodes(&states.borrow(), Role::Worker);
-        self.resolve_on(workers, name).await
+        latest(self.resolve_on(workers, name).await)
     }
 
-    async fn resolve_on(
-        &self,
-        nodes: Vec<PeerAddress>,
-        name: &str,
-    ) -> Option<(LocalImage, NodeId)> {
+    async fn resolve_on(&self, nodes: Vec<PeerAddress>, name: &str) -> Vec<(LocalImage, NodeId)> {
         let request = &ResolveRequest {
             name: name.to_owned(),
         };
@@ -258,7 +267,7 @@ impl PeerImages {
             .buffer_unordered(MAX_CONCURRENT_RESOLVES)
             .take_until(sleep(RESOLVE_TIMEOUT))
             .filter_map(ready);
-        latest(images.collect().await)
+        images.collect().await
     }
 
     /// Returns the ready nodes with this role, excluding this node.

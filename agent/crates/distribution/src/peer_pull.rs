@@ -57,6 +57,7 @@ struct BlobClient {
 
 impl PeerImages {
     /// Pulls an image from the nodes that have it, and tags it with the name that it was deployed by.
+    /// Only an image from a registry takes that name from a user's own image.
     ///
     /// # Errors
     ///
@@ -70,6 +71,7 @@ impl PeerImages {
     ) -> Result<Arc<Image>, PeerImageError> {
         let not_found = || PeerImageError::NotFound {
             image: name.to_string(),
+            id: pin.id.clone(),
         };
         let id: ImageId = pin.id.parse().map_err(|_| not_found())?;
         let busy_deadline = Instant::now() + BUSY_TIMEOUT;
@@ -94,7 +96,8 @@ impl PeerImages {
                 manifests: &sources.manifests,
                 providers: &client,
             };
-            let names = names(name, pin);
+            let mut names = names(name, pin);
+            names.retain(|name| pin.digest.is_some() || !self.is_named_by_user(name));
             let pulled = self
                 .images
                 .pull_from_peers(&id, names, platform, sources, progress);
@@ -116,6 +119,11 @@ impl PeerImages {
                 Err(error) => return Err(error.into()),
             }
         }
+    }
+
+    fn is_named_by_user(&self, name: &Reference) -> bool {
+        let image = self.images.resolve(&name.canonical());
+        image.is_ok_and(|image| !self.images.is_cached(&image.id))
     }
 
     /// Returns the image and digest that a name in the cluster's own registry resolves to.
@@ -199,8 +207,8 @@ impl PeerImages {
         Ok(others.into_iter().map(|it| it.node).chain(own).collect())
     }
 
-    /// Pulls the image that another manager has built or loaded under a name, if there is one. The copy gets
-    /// no name, which would hide the next build.
+    /// Pulls the image that another manager has built or loaded under a name, unless this node has a newer
+    /// one. The copy gets no name, which would hide the next build.
     ///
     /// # Errors
     ///
@@ -210,13 +218,16 @@ impl PeerImages {
         name: &str,
         platform: &Platform,
     ) -> Result<Option<Arc<Image>>, PeerImageError> {
-        let found = self
-            .resolve_on_managers(name)
-            .await
-            .filter(|it| it.pin.digest.is_none());
-        let Some(pin) = found.map(|it| it.pin) else {
+        let found = match self.resolve_locally(name) {
+            Some(_) => self.resolve_with_builds(name).await,
+            None => self.resolve_on_managers(name).await,
+        };
+        let Some(pin) = found.map(|it| it.pin).filter(|it| it.digest.is_none()) else {
             return Ok(None);
         };
+        if let Ok(image) = self.images.resolve(&pin.id) {
+            return Ok(Some(image));
+        }
         let by_id = pin.id.parse().map_err(ImageError::from)?;
         match self.pull(&pin, &by_id, platform, &Progress::new()).await {
             Err(PeerImageError::Image(ImageError::Platform { .. })) => Ok(None),

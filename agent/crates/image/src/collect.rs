@@ -23,6 +23,11 @@ impl Images {
         .await
     }
 
+    /// Returns whether an image is here only because the node has pulled it on its own.
+    pub fn is_cached(&self, id: &ImageId) -> bool {
+        is_cached(&self.view().metadata, id)
+    }
+
     /// Returns the images that may be removed if nothing needs them.
     pub fn collectable(&self) -> Vec<Arc<Image>> {
         let (view, mut images) = (self.view(), self.list());
@@ -76,12 +81,12 @@ impl Images {
     }
 }
 
+fn is_cached(metadata: &MetadataStore, id: &ImageId) -> bool {
+    metadata.images.get(id).is_some_and(|it| it.is_cached)
+}
+
 fn is_collectable(metadata: &MetadataStore, id: &ImageId) -> bool {
-    let is_cached = metadata
-        .images
-        .get(id)
-        .is_some_and(|record| record.is_cached);
-    (is_cached || !metadata.names.values().any(|named| named == id))
+    (is_cached(metadata, id) || !metadata.names.values().any(|named| named == id))
         && !metadata
             .indexes
             .values()

@@ -14,7 +14,10 @@
 //! push takes precedence, whichever manager received it, and the `always` and `every_…` policies
 //! behave like `missing`.
 //!
-//! A deployment without changes makes no requests unless the policy requires it. On another
+//! An image that no registry has may be rebuilt on any manager. Unless a user has named it on this one,
+//! the latest build on the others counts as the local image.
+//!
+//! Otherwise, a deployment without changes makes no requests unless the policy requires it. On another
 //! manager, the name may still refer to a stale image. The stack therefore records its image for
 //! each name (`StackRecord::images`), and that image takes precedence until the manager has a newer
 //! one. (This compares the managers' clocks, to the second.) Rollbacks and scaling do not change
@@ -284,7 +287,12 @@ pub(super) async fn resolve(
             context.puller.resolve_remote(request).await?,
         )));
     }
-    let local = peer_images.resolve_locally(&spec.image);
+    let mut local = peer_images.resolve_locally(&spec.image);
+    let may_be_built =
+        (resolution.known.as_ref()).map_or(local.is_some(), |it| it.pin.digest.is_none());
+    if may_be_built {
+        local = peer_images.resolve_with_builds(&spec.image).await;
+    }
     if let Some(known) = &resolution.known {
         let since = seconds(known.since);
         let pushed = peer_images.pushed_since(&spec.image, since).await;

@@ -135,6 +135,7 @@ fn the_latest_image_wins_regardless_of_response_order() {
                 pin,
                 updated,
                 pushed: None,
+                is_cached: false,
                 exposed_ports: Default::default(),
             },
             NodeId::new(node),
