@@ -33,7 +33,12 @@ impl Engine<'_> {
 
     fn compose(&self, text: &str, words: &str) -> Ran {
         let mut command = match &self.dockerd {
-            Some(dockerd) => dockerd.command(&docker::compose().expect("Docker Compose")),
+            Some(dockerd) => {
+                // Docker Compose needs a working directory that is in the host's mount namespace.
+                let mut command = dockerd.command("env");
+                command.args(["--chdir=/", &docker::compose().expect("Docker Compose")]);
+                command
+            }
             None => self.host().command(binary()),
         };
         command.arg("-f").arg(self.host().project("app", text));
