@@ -19,6 +19,7 @@ mod overlay;
 mod placeholders;
 mod published;
 mod publisher;
+mod trial;
 
 pub use dirty::DirtyNodes;
 pub use publisher::{AssignmentPublisher, PublishedAssignments};
@@ -53,7 +54,7 @@ use wharfie_model::network::{Attachment, Network};
 use wharfie_model::network_options::NetworkOptions;
 use wharfie_model::node_health::Handover;
 use wharfie_model::service::{Service, ServiceSpec};
-use wharfie_model::task::{DesiredState, Task, TaskState};
+use wharfie_model::task::{DesiredState, StopRequest, Task, TaskState};
 
 use self::ingress::SharedInputs;
 use crate::reconcile::data::{abandoned, awaited, host_paths};
@@ -216,6 +217,17 @@ fn network_owner(service: &Service) -> Option<&str> {
     }
 }
 
+/// An update may have finished while an old container [still drains](Task::is_draining_idle). If the user
+/// then stops the service, that container must not keep the command waiting.
+fn stop_request(service: &Service, task: &Task) -> Option<StopRequest> {
+    let mut request = task.stop.as_deref()?.clone();
+    let is_left_over = task.version != service.version && service.rollout.is_finished();
+    if is_left_over && service.stopped_slots.contains(&task.slot) {
+        request.drain = None;
+    }
+    Some(request)
+}
+
 fn assigned(state: &State, service: &Service, spec: &ServiceSpec, task: &Task) -> AssignedTask {
     AssignedTask {
         id: task.id.clone(),
@@ -226,7 +238,7 @@ fn assigned(state: &State, service: &Service, spec: &ServiceSpec, task: &Task) -
         slot: task.slot,
         spec: with_resources(&placeholders::with_contents(state, spec, task), task),
         desired: task.desired,
-        stop: task.stop.as_deref().cloned(),
+        stop: stop_request(service, task),
         uses_ingress: published::uses_ingress(state, service, spec),
         resources: task.resources.clone(),
         interfaces: interfaces(state, &spec.container, &task.attachments),

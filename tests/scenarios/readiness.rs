@@ -95,3 +95,65 @@ fn a_connection_that_is_in_use_holds_an_update_and_the_progress_says_so() {
     });
     host.wharfie("-p app down -t0").succeeds();
 }
+
+#[test]
+fn an_idle_connection_does_not_hold_an_update_but_keeps_its_container() {
+    let host = Host::new();
+    let up = |script: &str| {
+        let more = "ports: ['8080:80'], x-wharfie: {drain_timeout: 1h}";
+        host.compose("app", &file(script, more), "up -d").succeeds()
+    };
+    up("httpd -f -h /etc");
+    eventually("it serves", || host.get("http://127.0.0.1:8080/hostname"));
+    let mut connection = host.inside(|| TcpStream::connect("127.0.0.1:8080").unwrap());
+    up("true; httpd -f -h /etc").says("idle connections in the background");
+    // The next update does not wait for the first container either.
+    up("true; true; httpd -f -h /etc");
+
+    connection
+        .write_all(b"GET /hostname HTTP/1.0\r\n\r\n")
+        .unwrap();
+    let mut response = String::new();
+    connection.read_to_string(&mut response).unwrap();
+    assert!(response.contains("200 OK"), "{response}");
+    drop(connection);
+    eventually("the first container is removed", || {
+        let all = host.wharfie("-p app ps -aq").stdout;
+        (all.lines().count() == 1).then_some(()).ok_or(all)
+    });
+
+    for command in ["stop", "down"] {
+        eventually("it serves", || host.get("http://127.0.0.1:8080/hostname"));
+        let _idle = host.inside(|| TcpStream::connect("127.0.0.1:8080").unwrap());
+        up(&format!("true {command}; httpd -f -h /etc"));
+        host.wharfie(&format!("-p app {command}")).succeeds();
+        assert_eq!(host.wharfie("-p app ps -q").stdout, "");
+        up("httpd -f -h /etc");
+    }
+    host.wharfie("-p app down -t0").succeeds();
+}
+
+#[test]
+fn a_version_that_crashes_in_its_first_second_gets_no_request() {
+    let host = Host::new();
+    let up = |script: &str| {
+        let more = "ports: ['8080:80'], restart: always, deploy: {replicas: 2}";
+        host.compose("app", &file(script, more), "up -d")
+    };
+    let request = || host.get("http://127.0.0.1:8080/hostname");
+    up("httpd -f -h /etc").succeeds();
+    eventually("the first version serves", request);
+    std::thread::scope(|scope| {
+        // It would answer 404.
+        let update = scope.spawn(|| up("httpd -h /bin; sleep 0.5; exit 1").fails_with(1));
+        while !update.is_finished() {
+            request().unwrap();
+        }
+    });
+    // Its restarts get none either.
+    for _ in 0..40 {
+        request().unwrap();
+        std::thread::sleep(secs(1) / 20);
+    }
+    host.wharfie("-p app down -t0").succeeds();
+}

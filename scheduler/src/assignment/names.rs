@@ -27,7 +27,7 @@ use wharfie_model::rollout::RolloutPhase;
 use wharfie_model::service::{EndpointMode, Service, ServiceMode, ServiceSpec};
 use wharfie_model::task::{DesiredState, Task, TaskState};
 
-use super::{placeholders, spec_of};
+use super::{placeholders, spec_of, trial};
 use crate::reconcile::allocate::spare;
 use crate::reconcile::slot;
 use crate::state::State;
@@ -58,7 +58,7 @@ struct Names(BTreeMap<String, BTreeSet<IpAddr>>);
 /// A service's containers on one network, oldest first.
 #[derive(Default)]
 struct Members<'a> {
-    /// Running, healthy and not being stopped.
+    /// Running, healthy, past their [trial], and not being stopped.
     serving: Vec<&'a Attachment>,
     /// Running and not being stopped.
     available: Vec<&'a Attachment>,
@@ -74,6 +74,8 @@ struct Members<'a> {
 pub(super) fn of(state: &State, service: &Service) -> BTreeMap<NetworkId, ServiceNames> {
     let mut tables: BTreeMap<NetworkId, ServiceNames> = BTreeMap::new();
     let mut members: BTreeMap<&NetworkId, Members<'_>> = BTreeMap::new();
+    let tasks = state.service_tasks(&service.id).map(AsRef::as_ref);
+    let unproven = trial::unproven(service, tasks.filter(|task| !is_on_lost_node(state, task)));
     for task in state.service_tasks(&service.id) {
         let is_running = task.status.state == TaskState::Running && !is_on_lost_node(state, task);
         let may_run = slot::is_live(task) && task.desired == DesiredState::Running;
@@ -92,7 +94,7 @@ pub(super) fn of(state: &State, service: &Service) -> BTreeMap<NetworkId, Servic
                 }
                 continue;
             }
-            members.add_running(task, attachment);
+            members.add_running(task, attachment, unproven.contains(&task.id));
             (members.aliases).extend(aliases(state, spec, &attachment.network));
             let table = tables.entry(attachment.network.clone()).or_default();
             for name in container_names(state, service, spec, task) {
@@ -278,13 +280,13 @@ impl Names {
 }
 
 impl<'a> Members<'a> {
-    fn add_running(&mut self, task: &Task, attachment: &'a Attachment) {
+    fn add_running(&mut self, task: &Task, attachment: &'a Attachment, is_unproven: bool) {
         self.running.push(attachment);
         if task.desired > DesiredState::Running {
             return;
         }
         self.available.push(attachment);
-        if slot::is_serving(task) {
+        if slot::is_serving(task) && !is_unproven {
             self.serving.push(attachment);
         }
     }

@@ -18,7 +18,7 @@ use wharfie_model::service::{Service, ServiceMode, ServiceSpec};
 use wharfie_model::task::{DesiredState, Task, TaskState};
 
 use super::overlay::spans_nodes;
-use super::{gateway_order, http, spec_of};
+use super::{gateway_order, http, spec_of, trial};
 use crate::reconcile::slot;
 use crate::state::State;
 
@@ -304,6 +304,8 @@ impl<'a> Backends<'a> {
         if backends.iter().any(|each| slot::is_serving(each.task)) {
             backends.retain(|each| slot::is_serving(each.task));
         }
+        let unproven = trial::unproven(self.service, backends.iter().map(|each| each.task));
+        backends.retain(|each| !unproven.contains(&each.task.id));
         let chosen = most_common(backends.iter().map(of_backend), current.clone());
         backends.retain(|each| of_backend(each) == chosen);
         let mut addresses = Vec::new();
@@ -382,6 +384,8 @@ impl<'a> Backends<'a> {
             slot::is_serving(backend.task).then_some((*backend, own))
         };
         let mut containers: Vec<_> = self.all.iter().filter_map(with_own_route).collect();
+        let unproven = trial::unproven(self.service, containers.iter().map(|(it, _)| it.task));
+        containers.retain(|(it, _)| !unproven.contains(&it.task.id));
         let protocol = most_common(
             containers.iter().map(|(_, own)| own.protocol),
             route.protocol,

@@ -424,7 +424,10 @@ fn leftovers(state: &State, service: &Service, wanted: &BTreeSet<u32>) -> PhaseA
         let can_wait =
             task.desired >= DesiredState::Shutdown || service.spec.mode == ServiceMode::Global;
         let is_suspended = is_suspended(state, service, task);
-        let phase = if is_suspended || can_wait && is_on_down_node(state, task) {
+        let is_replaced = task.is_draining_idle()
+            && slot::last(state, service, task.slot)
+                .is_some_and(|last| slot::takes_requests(state, last));
+        let phase = if is_suspended || is_replaced || can_wait && is_on_down_node(state, task) {
             PhaseAndReason::SETTLED
         } else if is_live && task.version != service.version {
             old_version(state, service, task).or_worse(waits_for_node(state, service, task))

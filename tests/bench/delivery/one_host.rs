@@ -110,12 +110,8 @@ pub(crate) fn variable(_: &Path, results: &mut Results) {
             };
             engine.compose(&file(1), "up -d");
             sleep(secs(1));
-            let _idle = (row == "idle connection").then(|| {
-                let connection =
-                    (engine.host()).inside(|| TcpStream::connect("127.0.0.1:8080").unwrap());
-                sleep(secs(5));
-                connection
-            });
+            let _idle = (row == "idle connection")
+                .then(|| (engine.host()).inside(|| TcpStream::connect("127.0.0.1:8080").unwrap()));
             let seconds = time(|| engine.compose(&file(2), "up -d"));
             results.add(
                 &format!("a variable changes, {row}, s"),

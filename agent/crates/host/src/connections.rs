@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 use wharfie_image::Image;
 use wharfie_model::id::ContainerId;
-use wharfie_node::host::Run;
+use wharfie_node::host::{HostEvent, Run};
 use wharfie_runtime::Phase;
 use wharfie_sys::namespace::NetworkNamespace;
 use wharfie_sys::proc::sockets::{self, Socket};
@@ -23,6 +23,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a container must have no open connections. A client may have resolved its address or
 /// sent a first packet just before the container left the load balancers.
 const QUIET_TIME: Duration = Duration::from_millis(100);
+/// How long a connection must have carried no data before an update goes on without waiting for it.
+const IDLE_TIME: Duration = Duration::from_millis(500);
 
 /// Socket states of the kernel (`include/net/tcp_states.h`) in which a client may still wait for data: established,
 /// being accepted, and half closed by either side with unconfirmed data. In all others, both sides are done.
@@ -52,7 +54,7 @@ impl LinuxHost {
     }
 
     /// Returns when the container has had no open connection for a moment, or after `limit`. A connection
-    /// that has been idle for `limit` does not count.
+    /// that has been idle for `limit` does not count. Reports when only idle connections are left.
     pub(super) async fn drain(&self, container: &ContainerId, limit: Duration) {
         let observed = match self.drivers.containers.observe(container).await {
             Ok(observed) => observed,
@@ -65,7 +67,7 @@ impl LinuxHost {
             return;
         };
         let started_at = Instant::now();
-        let mut quiet_since = None;
+        let (mut quiet_since, mut was_idle) = (None, false);
         while started_at.elapsed() < limit {
             let read_at = Instant::now();
             let sockets = tasks::spawn_blocking(move || Sockets::of(pid)).await;
@@ -73,8 +75,18 @@ impl LinuxHost {
             if !sockets.is_server {
                 return;
             }
-            if sockets.has_clients && !are_all_idle(pid, limit).await {
+            let idle_for = if sockets.has_clients {
+                shortest_idle_time(pid).await
+            } else {
+                Duration::MAX
+            };
+            if idle_for < limit {
                 quiet_since = None;
+                if idle_for >= IDLE_TIME && !std::mem::replace(&mut was_idle, true) {
+                    let container = container.clone();
+                    // The receiver lives as long as the process.
+                    let _ = (self.event_tx.send(HostEvent::ConnectionsIdle { container })).await;
+                }
             } else if read_at - *quiet_since.get_or_insert(read_at) >= QUIET_TIME {
                 return;
             }
@@ -84,7 +96,8 @@ impl LinuxHost {
     }
 }
 
-async fn are_all_idle(pid: u32, limit: Duration) -> bool {
+/// Returns how long the most recently used inbound connection has been idle: zero if a request is open.
+async fn shortest_idle_time(pid: u32) -> Duration {
     let connections = async {
         NetworkNamespace::of(pid)?
             .run(|| tcp_diag::connections(&OPEN_STATES))
@@ -92,11 +105,12 @@ async fn are_all_idle(pid: u32, limit: Duration) -> bool {
     };
     // A kernel without the module cannot tell.
     let Ok(connections) = connections.await else {
-        return false;
+        return Duration::ZERO;
     };
     let ports = listening_ports(pid).await;
-    let mut inbound = connections.iter().filter(|it| ports.contains(&it.port));
-    inbound.all(|it| it.idle_for.is_some_and(|time| time >= limit))
+    let inbound = connections.iter().filter(|it| ports.contains(&it.port));
+    let times = inbound.map(|it| it.idle_for.unwrap_or(Duration::ZERO));
+    times.min().unwrap_or(Duration::MAX)
 }
 
 /// The ports on which a container is expected to listen.

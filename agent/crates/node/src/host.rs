@@ -159,6 +159,8 @@ pub struct Draining {
     /// Epoch and generation of the first assignment in which no load balancer routes to the
     /// container.
     pub left_at: (u64, u64),
+    /// Whether all remaining connections have been idle at some point.
+    pub is_idle: bool,
     pub is_over: bool,
 }
 
@@ -377,6 +379,8 @@ pub enum HostEvent {
         /// The networks on which the container still has an interface.
         networks: BTreeSet<NetworkId>,
     },
+    /// A draining container has only idle connections left.
+    ConnectionsIdle { container: ContainerId },
     /// This assignment's names, virtual addresses and published ports are in effect on the host.
     BalancersApplied {
         /// Epoch and generation.

@@ -354,6 +354,7 @@ impl<H: Host> NodeLoop<H> {
                 container.draining = Some(Draining {
                     since: now,
                     left_at: wanted.assignment.number(),
+                    is_idle: false,
                     is_over: false,
                 });
             }
@@ -537,6 +538,12 @@ impl<H: Host> NodeLoop<H> {
                     && current.phase.is_alive()
                 {
                     current.networks = Some(networks);
+                }
+            }
+            HostEvent::ConnectionsIdle { container } => {
+                let current = self.observed.containers.get_mut(&container);
+                if let Some(draining) = current.and_then(|it| it.draining.as_mut()) {
+                    draining.is_idle = true;
                 }
             }
             HostEvent::BalancersApplied { number } => self.own_balancers.applied = number,

@@ -8,10 +8,10 @@ use wharfie_model::fencing::LEASE_EXPIRED;
 use wharfie_model::id::ContainerId;
 use wharfie_model::join::Namespace;
 use wharfie_model::run::Exit;
-use wharfie_model::task::{DRAINING, DesiredState, Fault, TaskState, TaskStatus};
+use wharfie_model::task::{DRAINING, DRAINING_IDLE, DesiredState, Fault, TaskState, TaskStatus};
 use wharfie_model::time::Timestamp;
 
-use crate::host::{ContainerPhase, Draining, Hooks, HostContainer, Observed, Op};
+use crate::host::{ContainerPhase, Hooks, HostContainer, Observed, Op};
 use crate::plan::waits_for;
 
 /// The in-flight operation on a task's container.
@@ -95,12 +95,15 @@ pub fn status(
     status.stale_namespace = status.stale_namespace
         || status.state == TaskState::Running
             && (has_stale_namespace(task, own, observed) || has_stale_volumes(task, own, observed));
-    let is_draining = |draining: &Draining| task.is_draining() && !draining.is_over;
-    if status.state == TaskState::Running && own.draining.as_ref().is_some_and(is_draining) {
-        status.reason = DRAINING.to_owned();
-    }
-    if activity == Activity::PreStop {
+    let draining = (own.draining.as_ref())
+        .filter(|_| task.is_draining() && status.state == TaskState::Running);
+    if draining.is_some_and(|it| it.is_idle) {
+        // This stays until the container has stopped, so that an update does not wait for it again.
+        status.reason = DRAINING_IDLE.to_owned();
+    } else if activity == Activity::PreStop {
         status.reason = "running pre_stop hooks".to_owned();
+    } else if draining.is_some_and(|it| !it.is_over) {
+        status.reason = DRAINING.to_owned();
     }
     Some(status)
 }

@@ -79,6 +79,14 @@ fn is_zero(count: &u8) -> bool {
 }
 
 impl Task {
+    /// Returns whether only idle connections keep the container from stopping. They still get their time,
+    /// because a response may only have paused, but an update does not wait for them.
+    pub fn is_draining_idle(&self) -> bool {
+        self.desired >= DesiredState::Shutdown
+            && self.status.state == TaskState::Running
+            && self.status.reason == DRAINING_IDLE
+    }
+
     /// Returns the host ports that the slot's next run should keep. A task that never started passes
     /// on the ports of the run before it.
     pub fn ports_to_keep(&self) -> BTreeMap<String, u16> {
@@ -165,6 +173,8 @@ pub enum DesiredState {
 
 /// The reason in the status of a container that waits for its connections to close.
 pub const DRAINING: &str = "draining connections";
+/// Replaces [`DRAINING`] once all remaining connections have been idle for a moment.
+pub const DRAINING_IDLE: &str = "draining idle connections";
 
 /// The default of [`StopRequest::drain`].
 pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);

@@ -292,7 +292,7 @@ pub(super) fn slot_state(
         return unobserved(state, service, slot, node, now);
     }
     let good_at = proven_at(state, service, new, now);
-    if is_serving && good_at <= now && slot.old.is_empty() {
+    if is_serving && good_at <= now && slot.old.iter().all(|old| old.is_draining_idle()) {
         return SlotState::Updated { since: good_at };
     }
     let until = deadline(state, service, new);
@@ -382,14 +382,15 @@ pub(super) fn proven_at(state: &State, service: &Service, new: &Task, now: Times
 /// Returns whether a healthy container need not outlive its first second, because another one of its
 /// version has.
 fn is_version_proven(state: &State, service: &Service, new: &Task, now: Timestamp) -> bool {
-    let is_default = service.has_automatic_update() && service.spec.policy.min_healthy.is_none();
     let has_outlived = |task: &Arc<Task>| {
         task.version == new.version
             && task.id < new.id
             && slot::takes_requests(state, task)
             && task.status.at.plus(service.monitor(task)) <= now
     };
-    is_default && new.status.health.is_some() && state.service_tasks(&service.id).any(has_outlived)
+    service.has_default_monitor()
+        && new.status.health.is_some()
+        && state.service_tasks(&service.id).any(has_outlived)
 }
 
 /// Returns a container's node, if its reports decide the outcome of an update or a rollback.

@@ -205,6 +205,7 @@ fn draw_container(left: &str, state: &str) -> HostContainer {
     current.draining = state.starts_with("drain").then(|| Draining {
         since: second(0),
         left_at: (0, 5),
+        is_idle: false,
         is_over: state == "drained",
     });
     current.stop = stop.map(|stop| Stopping {

@@ -8,7 +8,7 @@ use scheduler::status::{
 };
 use wharfie_model::rollout::RolloutPhase;
 use wharfie_model::schedule::JobState;
-use wharfie_model::task::{DRAINING, DesiredState, HealthStatus, TaskState};
+use wharfie_model::task::{DRAINING, DRAINING_IDLE, DesiredState, HealthStatus, TaskState};
 
 use super::{EventStatus, ProgressEvent};
 use crate::converge::{Baseline, CrashLoopScope};
@@ -327,11 +327,12 @@ impl StatusDiff {
     /// Returns an event while replaced containers, which have no line of their own, wait for their clients.
     fn draining(&self, service: &ServiceStatus) -> Option<ProgressEvent> {
         let id = format!("Service {} (previous version)", service.name);
-        if service
-            .containers
-            .iter()
-            .any(|it| !it.current && it.reason == DRAINING)
-        {
+        let has = |reason| (service.containers.iter()).any(|it| !it.current && it.reason == reason);
+        if has(DRAINING_IDLE) && service.phase == ServicePhase::Settled {
+            let details = "idle connections in the background";
+            return Some(event(id, "Draining", EventStatus::Done, details));
+        }
+        if has(DRAINING) || has(DRAINING_IDLE) {
             return Some(event(
                 id,
                 "Draining",

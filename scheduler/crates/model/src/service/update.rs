@@ -276,6 +276,11 @@ impl Service {
         self.spec.policy.drain_timeout.unwrap_or(DRAIN_TIMEOUT)
     }
 
+    /// Returns whether the file leaves it to wharfie how long a new container is monitored.
+    pub fn has_default_monitor(&self) -> bool {
+        self.has_automatic_update() && self.spec.policy.min_healthy.is_none()
+    }
+
     /// Returns how long a new container must serve before the next one is replaced.
     pub fn monitor(&self, task: &Task) -> Duration {
         if let Some(min_healthy) = self.spec.policy.min_healthy {
