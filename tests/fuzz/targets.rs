@@ -10,12 +10,14 @@
 mod backup;
 mod compose;
 mod compression;
+mod context_delta;
 mod damage;
 mod dns;
 mod dockerfile;
 mod image_archive;
 mod ingress;
 mod layer;
+mod layer_delta;
 mod manifest;
 mod notation;
 mod precopy;
@@ -31,15 +33,17 @@ use std::path::{Path, PathBuf};
 
 use crate::allocation;
 
-pub(crate) static ALL: [Target; 16] = [
+pub(crate) static ALL: [Target; 18] = [
     backup::TARGET,
     compose::TARGET,
     compression::TARGET,
+    context_delta::TARGET,
     dns::TARGET,
     dockerfile::TARGET,
     image_archive::TARGET,
     ingress::TARGET,
     layer::TARGET,
+    layer_delta::TARGET,
     manifest::TARGET,
     precopy::TARGET,
     raft_log::TARGET,

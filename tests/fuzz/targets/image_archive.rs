@@ -90,13 +90,7 @@ async fn check_image(directory: &Path, image: &Image) {
         assert_eq!(store.resolve(&tag.to_string()).unwrap().id, image.id);
     }
 
-    let (writer, mut reader) = tokio::io::duplex(1 << 20);
-    store
-        .save(&[id], SaveOptions::default(), writer)
-        .await
-        .unwrap();
-    let mut saved = Vec::new();
-    reader.read_to_end(&mut saved).await.unwrap();
+    let saved = saved(&store, image, SaveOptions::default()).await;
     let other = open(&sandbox::directory("other")).await;
     let again = other
         .load(Cursor::new(saved), &Progress::new())
@@ -108,7 +102,16 @@ async fn check_image(directory: &Path, image: &Image) {
     );
 }
 
-async fn open(directory: &Path) -> Arc<Images> {
+pub(super) async fn saved(store: &Images, image: &Image, options: SaveOptions) -> Vec<u8> {
+    let (writer, mut reader) = tokio::io::duplex(1 << 20);
+    let ids = [image.id.to_string()];
+    store.save(&ids, options, writer).await.unwrap();
+    let mut saved = Vec::new();
+    reader.read_to_end(&mut saved).await.unwrap();
+    saved
+}
+
+pub(super) async fn open(directory: &Path) -> Arc<Images> {
     let no_containers = Box::new(|| Ok(Vec::new()));
     let opened = Images::open(directory, RegistryHosts::of_system([]), no_containers);
     opened.await.unwrap()

@@ -7,6 +7,7 @@
 //! | [`attestation`], [`cache_option`], [`limits`] | parse buildx's options |
 //! | [`context`], [`fetch`] | fetch contexts and sources that are not directories on the host |
 //! | [`sent_context`] | compares a client's context with the node's copy |
+//! | [`context_delta`] | sends only the changed parts of a context's files |
 //! | [`file_digests`] | detects changed files, and caches the digests of unchanged files |
 //!
 //! This crate never runs a build step, and needs neither root nor a node.
@@ -31,6 +32,7 @@
 mod attestation;
 pub mod cache_option;
 mod context;
+pub mod context_delta;
 mod error;
 pub mod fetch;
 pub mod file_digests;

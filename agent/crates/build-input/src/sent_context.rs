@@ -3,12 +3,13 @@
 //!
 //! ```text
 //! client: names and versions of all files ─────► node: takes a copy that no other build uses, removes deleted files
-//! client: an archive of changed files ─────────► node: DATA/build/contexts/ID/files ─► build
+//! client: a delta of the changed files ────────► node: DATA/build/contexts/ID/files ─► build
 //! ```
 //!
 //! The client holds the copy until it closes the response to its listing. After that, the copy is
 //! part of the build cache.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fs::{self, Metadata};
 use std::io;
@@ -23,6 +24,11 @@ use wharfie_sys::xattrs;
 use crate::file_digests::FileVersion;
 
 const VERSION_BYTES: usize = 12;
+/// A smaller file takes little more than its tar headers.
+const MIN_BASE_BYTES: u64 = 4096;
+const MAX_BASES: usize = 16_384;
+/// Bases are read to the end, so they are at most this many times larger than the changed files.
+const MAX_BASE_RATIO: u64 = 8;
 
 fn describe_file(path: &Path, metadata: &Metadata) -> io::Result<ContextEntry> {
     let is_file = metadata.is_file();
@@ -141,7 +147,8 @@ impl Listing<'_> {
 }
 
 /// Removes files that the client no longer has from a copy, and returns the files that the client
-/// must send. The `versions` file records the client's versions of the files in the copy.
+/// must send. The `versions` file records the client's versions of the files in the copy. Outdated files that
+/// may resemble new ones move to the empty directory `bases`: see [`context_delta`](crate::context_delta).
 ///
 /// # Errors
 ///
@@ -149,6 +156,7 @@ impl Listing<'_> {
 pub fn compare(
     copy: &Path,
     versions: &Path,
+    bases: &Path,
     entries: &BTreeMap<FileName, ContextEntry>,
 ) -> io::Result<Vec<FileName>> {
     let mut present = list_without_versions(copy, &Patterns::default())?;
@@ -166,7 +174,11 @@ pub fn compare(
     let outdated: HashSet<&Path> = (present.iter().filter(differs))
         .map(|(path, _)| path.as_path())
         .collect();
-    for path in &outdated {
+    let moved = likely_bases(&present, entries);
+    for (number, path) in moved.iter().enumerate() {
+        fs::rename(copy.join(path), bases.join(number.to_string()))?;
+    }
+    for path in outdated.difference(&HashSet::from_iter(moved)) {
         let mut above = path.ancestors().skip(1);
         if above.any(|above| outdated.contains(above)) {
             continue;
@@ -206,6 +218,28 @@ pub fn compare(
     Ok(missing.into_iter().cloned().collect())
 }
 
+/// Returns the outdated files that are worth keeping for a delta, the largest first.
+fn likely_bases<'a>(
+    present: &'a BTreeMap<FileName, ContextEntry>,
+    wanted: &BTreeMap<FileName, ContextEntry>,
+) -> Vec<&'a Path> {
+    let changed = (wanted.iter()).filter(|(name, entry)| present.get(*name) != Some(*entry));
+    let changed_bytes = changed.fold(0_u64, |sum, (_, entry)| sum.saturating_add(entry.size));
+    let mut outdated =
+        Vec::from_iter(present.iter().filter(|(name, entry)| {
+            entry.size >= MIN_BASE_BYTES && wanted.get(*name) != Some(*entry)
+        }));
+    outdated.sort_by_key(|(_, entry)| Reverse(entry.size));
+    let mut budget = changed_bytes.saturating_mul(MAX_BASE_RATIO);
+    outdated.retain(|(_, entry)| {
+        let rest = budget.checked_sub(entry.size);
+        budget = rest.unwrap_or(budget);
+        rest.is_some()
+    });
+    let paths = outdated.into_iter().map(|(name, _)| name.as_path());
+    paths.take(MAX_BASES).collect()
+}
+
 /// Reads the recorded versions. A missing or corrupt record counts as empty, which is safe because
 /// all files are then sent again.
 fn read_versions(path: &Path) -> io::Result<BTreeMap<FileName, String>> {
@@ -242,7 +276,8 @@ mod tests {
         let versions = tempfile::NamedTempFile::new().unwrap();
         let missing = || {
             let entries = list_context(client.path(), &Patterns::default()).unwrap();
-            let missing = compare(copy.path(), versions.path(), &entries).unwrap();
+            let bases = tempfile::tempdir().unwrap();
+            let missing = compare(copy.path(), versions.path(), bases.path(), &entries).unwrap();
             missing.into_iter().map(String::from).collect::<Vec<_>>()
         };
         assert_eq!(missing(), ["", "a", "caf%E9", "d", "d/same"]);
@@ -284,7 +319,8 @@ mod tests {
         assert_eq!(link.map(String::from).as_deref(), Some("d/a"));
         // The directory is recreated, and `z` must link to the new file.
         let versions = tempfile::NamedTempFile::new().unwrap();
-        let missing = compare(copy.path(), versions.path(), &entries).unwrap();
+        let bases = tempfile::tempdir().unwrap();
+        let missing = compare(copy.path(), versions.path(), bases.path(), &entries).unwrap();
         let missing: Vec<String> = missing.into_iter().map(String::from).collect();
         assert_eq!(missing, ["", "d", "d/a", "z"]);
     }

@@ -189,6 +189,11 @@ impl CacheMount {
         self.directory.join("versions.json")
     }
 
+    /// Returns the directory that keeps a client's outdated files until their successors have arrived.
+    pub fn bases(&self) -> PathBuf {
+        self.directory.join("bases")
+    }
+
     /// Returns the name of the cache's directory.
     pub fn id(&self) -> String {
         let name = self.directory.file_name().unwrap_or_default();

@@ -132,6 +132,19 @@ pub struct MissingFiles {
     /// The node's own directory with the context.
     pub directory: PathBuf,
     pub paths: Vec<FileName>,
+    /// Set if the node accepts a delta instead of a plain archive.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bases: Option<DeltaBases>,
+}
+
+/// The outdated files of a context, whose chunks a delta may refer to.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct DeltaBases {
+    /// The average size of a chunk in bytes.
+    pub chunk_bytes: usize,
+    /// The chunks of each file: their size in bytes, and the first 64 bits of their BLAKE3 digest.
+    pub files: Vec<Vec<(usize, u64)>>,
 }
 
 /// A path or link target, which may contain arbitrary bytes. In JSON, `%` and invalid UTF-8 bytes

@@ -388,10 +388,10 @@ described_endpoints! {
         OpenBuildContext = POST "/x/build/contexts",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Deny,
             request: Json<ContextListing>, response: BuildLines<MissingFiles>;
-        /// Adds the missing files to a build context.
+        /// Adds the missing files to a build context. With `delta`, the archive is encoded against the offered bases.
         UploadBuildContext { id } = PUT "/x/build/contexts/{id}",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Deny,
-            request: Archive, response: Json<()>;
+            query: [delta], request: Archive, response: Json<()>;
     }
 }
 

@@ -3,10 +3,11 @@
 //!
 //! The build is canceled when the client disconnects.
 
-use std::io;
 use std::marker::PhantomData;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fs, io};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -17,11 +18,12 @@ use tokio_util::sync::CancellationToken;
 use wharfie_api_types::x::build::{BuildEvent, ContextListing, MissingFiles};
 use wharfie_build_input::BuildRequest;
 use wharfie_build_input::compare_context;
+use wharfie_build_input::context_delta::{self, Decoder};
 use wharfie_build_input::unpack_files;
 use wharfie_builder::{BuildError, Built};
 use wharfie_sys::body::Body;
 use wharfie_sys::error_chain::ErrorChain;
-use wharfie_sys::tasks;
+use wharfie_sys::{if_exists, tasks};
 
 use super::login;
 use crate::Context;
@@ -63,15 +65,18 @@ pub(super) async fn open_context(
     let ContextListing { key, entries } = request.json_exact().await?;
     let copy = context.builder.client_files(&key).await.map_err(unusable)?;
     let compared = tasks::blocking::<_, io::Error>(move || {
-        let paths = compare_context(&copy.files(), &copy.versions(), &entries)?;
-        Ok((copy, paths))
+        let bases = copy.bases();
+        remove_bases(&bases)?;
+        fs::create_dir(&bases)?;
+        let missing = MissingFiles {
+            id: copy.id(),
+            directory: copy.files(),
+            paths: compare_context(&copy.files(), &copy.versions(), &bases, &entries)?,
+            bases: Some(context_delta::index(&bases)?),
+        };
+        Ok((copy, missing))
     });
-    let (copy, paths) = compared.await.map_err(unusable)?;
-    let missing = MissingFiles {
-        id: copy.id(),
-        directory: copy.files(),
-        paths,
-    };
+    let (copy, missing) = compared.await.map_err(unusable)?;
     let (body_tx, response) = typed::build_lines();
     tasks::spawn(async move {
         let mut sent = body_tx.send(&missing).await;
@@ -95,10 +100,23 @@ pub(super) async fn receive(
     let copy = context.builder.open_client_files(id);
     let copy = copy.ok_or_else(|| EngineError::NotFound(format!("no context {id} is open")))?;
     let body = SyncIoBridge::new(Upload::new(request.take_body()));
-    let unpacked = tasks::spawn_blocking(move || unpack_files(body, &copy.files())).await;
-    let unpacked = unpacked.map_err(|error| EngineError::Internal(error.to_string()))?;
-    unpacked.map_err(|error| bad_request(error.to_string()))?;
+    let is_delta = request.params.flag("delta");
+    let unpacked = tasks::blocking::<_, io::Error>(move || {
+        let unpacked = if is_delta {
+            unpack_files(Decoder::new(body, copy.bases())?, &copy.files())
+        } else {
+            unpack_files(body, &copy.files())
+        };
+        remove_bases(&copy.bases())?;
+        Ok(unpacked)
+    });
+    (unpacked.await.map_err(unusable)?).map_err(|error| bad_request(error.to_string()))?;
     Ok(Json(()))
+}
+
+/// If a client sends nothing, the bases stay until its next build, or until the copy expires.
+fn remove_bases(directory: &Path) -> io::Result<()> {
+    if_exists::found(fs::remove_dir_all(directory)).map(drop)
 }
 
 fn unusable(error: io::Error) -> EngineError {

@@ -1,10 +1,10 @@
-//! Sends a build context to a remote node, transferring only the files that changed since the last
+//! Sends a build context to a remote node, transferring only the parts of files that changed since the last
 //! build.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fs::{self, Metadata};
-use std::io::{self, Cursor, Write};
+use std::io::{self, Cursor, Read as _, Write};
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -13,8 +13,11 @@ use nix::sys::stat::{major, minor};
 use tar::{Builder, EntryType, Header};
 use tokio::sync::OnceCell;
 use tokio_util::io::SyncIoBridge;
-use wharfie_api_types::x::build::{ContextEntry, ContextListing, FileName, MissingFiles};
+use wharfie_api_types::x::build::{
+    ContextEntry, ContextListing, DeltaBases, FileName, MissingFiles,
+};
 use wharfie_build_input::BuildRequest;
+use wharfie_build_input::context_delta::Encoder;
 use wharfie_build_input::list_context;
 use wharfie_client::{Client, Endpoint, JsonLines, body_of};
 use wharfie_dockerfile::ignore::Patterns;
@@ -26,6 +29,7 @@ use crate::error::CliError;
 
 /// Size of the buffer for data waiting on a slow connection.
 pub(super) const BUFFER_BYTES: usize = 256 << 10;
+const TAR_BLOCK_BYTES: u64 = 512;
 
 /// The node's copies of local directories. Builds of the same files share a copy, which stays
 /// reserved until this value is dropped.
@@ -130,11 +134,37 @@ async fn send_directory(
             output::decimal_size(bytes)
         ));
     }
+    let has_bases = (missing.bases.as_ref()).is_some_and(|bases| !bases.files.is_empty());
+    match upload(client, &missing.id, directory, files.clone(), missing.bases).await {
+        Err(_) if has_bases => {
+            output::note("warning: the transfer of a delta has failed; sending whole files");
+            upload(client, &missing.id, directory, files, None).await?;
+        }
+        uploaded => uploaded?,
+    }
+    Ok(sent)
+}
+
+/// Sends files to the copy `id`: as a delta if there are `bases`, otherwise as a plain archive.
+async fn upload(
+    client: &Client,
+    id: &str,
+    directory: &Path,
+    files: Vec<(FileName, ContextEntry)>,
+    bases: Option<DeltaBases>,
+) -> Result<(), CliError> {
+    let query = if bases.is_some() { "?delta=1" } else { "" };
     let (reader, writer) = tokio::io::duplex(BUFFER_BYTES);
     let root = directory.to_owned();
-    let packing =
-        tokio::task::spawn_blocking(move || pack(&root, &files, SyncIoBridge::new(writer)));
-    let path = format!("/x/build/contexts/{}", missing.id);
+    let packing = tokio::task::spawn_blocking(move || {
+        let writer = SyncIoBridge::new(writer);
+        match bases {
+            Some(bases) => pack(&root, &files, Encoder::new(writer, &bases)?)?.finish()?,
+            None => pack(&root, &files, writer)?,
+        }
+        .flush()
+    });
+    let path = format!("/x/build/contexts/{id}{query}");
     // An unreadable file truncates the archive. Report that root cause rather than the node's
     // response.
     let uploaded = client.upload(&path, body_of(reader)).await;
@@ -142,8 +172,7 @@ async fn send_directory(
         .await
         .map_err(|error| CliError::new(error.to_string()))?;
     packed.map_err(|error| CliError::new(format!("cannot send the context: {error}")))?;
-    uploaded?;
-    Ok(sent)
+    Ok(uploaded?)
 }
 
 /// Returns a key that is stable across builds of these files from this machine. Services that use
@@ -162,7 +191,7 @@ fn key(directory: &Path, ignore: &str) -> String {
     digest.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-fn pack(root: &Path, files: &[(FileName, ContextEntry)], writer: impl Write) -> io::Result<()> {
+fn pack<W: Write>(root: &Path, files: &[(FileName, ContextEntry)], writer: W) -> io::Result<W> {
     let mut archive = Builder::new(writer);
     for (name, entry) in files {
         let path = root.join(name.as_path());
@@ -194,10 +223,20 @@ fn pack(root: &Path, files: &[(FileName, ContextEntry)], writer: impl Write) -> 
             let content = fs::File::open(&path)?;
             let size = content.metadata()?.len();
             header.set_size(size);
-            archive.append_data(&mut header, name, io::Read::take(content, size))?;
+            archive.append_data(&mut header, name, io::empty())?;
+            let writer = archive.get_mut();
+            // A delta cuts its chunks here, as the node has cut the old files.
+            writer.flush()?;
+            if io::copy(&mut content.take(size), writer)? < size {
+                let reason = format!("{} has shrunk while it was read", path.display());
+                return Err(io::Error::other(reason));
+            }
+            writer.flush()?;
+            let padding = size.next_multiple_of(TAR_BLOCK_BYTES) - size;
+            io::copy(&mut io::repeat(0).take(padding), writer)?;
         }
     }
-    archive.into_inner()?.flush()
+    archive.into_inner()
 }
 
 fn header(metadata: &Metadata) -> io::Result<Header> {
