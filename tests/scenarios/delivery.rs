@@ -142,6 +142,11 @@ fn one_node_pulls_from_the_registry() {
     let cluster = Cluster::without_images(1, 2);
     let registry = Registry::serve(cluster.switch(), &format!("http://{REGISTRY}"), "", "", "");
     registry.push(cluster.switch(), "app", "1", "one");
+    (cluster.host(0))
+        .compose("app", &FILE.replace("own.invalid", REGISTRY), "plan")
+        .succeeds()
+        .says("up to about")
+        .says("MB to node2");
     cluster
         .host(0)
         .compose("app", &FILE.replace("own.invalid", REGISTRY), "up -d")
@@ -166,13 +171,13 @@ fn a_deployed_image_gets_a_second_copy_which_only_a_later_prune_removes() {
     host.wharfie("-p app down").succeeds();
 
     let usage = host.wharfie("system df").succeeds().stdout;
-    let reclaimable = usage
-        .split_once("node1")
-        .unwrap()
-        .1
-        .split_whitespace()
-        .nth(2)
-        .unwrap();
+    let cell = |row: &str, column: usize| {
+        let (_, cells) = usage.split_once(row).unwrap();
+        cells.split_whitespace().nth(column).unwrap()
+    };
+    assert_eq!(cell("Images", 2), cell("node0", 1), "{usage}");
+    assert_eq!(cell("Images", 3), cell("node0", 2), "{usage}");
+    let reclaimable = cell("node1", 2);
     host.wharfie("image prune -af")
         .succeeds()
         .says(&format!("Reclaimed on node1: {reclaimable}"));
@@ -196,6 +201,102 @@ fn a_build_finds_its_base_on_another_manager() {
             .wharfie(&format!("image build {}", context.display()))
             .succeeds();
     }
+}
+
+#[test]
+fn a_worker_builds_with_other_nodes_only_if_it_is_a_builder() {
+    let cluster = Cluster::of(1, 1);
+    let (manager, worker) = (cluster.host(0), cluster.host(1));
+    let build_on = |host: &Host, base: &str| {
+        let context = host.path("child");
+        fs::create_dir_all(&context).unwrap();
+        let dockerfile = format!("FROM own.invalid/{base}\nRUN grep one /app/version\n");
+        fs::write(context.join("Dockerfile"), dockerfile).unwrap();
+        let line = format!("image build -t own.invalid/child {}", context.display());
+        host.wharfie(&line)
+    };
+    build(manager, 1, "one");
+    (build_on(worker, "app:1").fails_with(1)).says("--label-add wharfie.builder=true");
+    (manager.wharfie("node update --label-add wharfie.builder=true node1")).succeeds();
+    build_on(worker, "app:1").succeeds().never_says("may have");
+    build_on(manager, "child").succeeds();
+}
+
+#[test]
+fn an_image_that_was_never_deployed_survives_its_manager() {
+    let mut cluster = Cluster::without_images(3, 0);
+    let host = cluster.host(0);
+    host.import("busybox", "busybox:1.35", &[]);
+    build(host, 1, "one");
+    host.import("nginx", "gone:1", &[]);
+    let copies = |cluster: &Cluster, name: &str| {
+        let has_copy = |index: &usize| {
+            let host = cluster.host(*index);
+            host.wharfie(&format!("image inspect {name}")).code == 0
+        };
+        std::thread::sleep(secs(1));
+        (1..3).filter(has_copy).count()
+    };
+    cluster.within(secs(180), "one other manager has copies", || {
+        let counts = ["own.invalid/app:1", "gone:1"].map(|name| copies(&cluster, name));
+        (counts == [1, 1])
+            .then_some(())
+            .ok_or(format!("{counts:?}"))
+    });
+    host.wharfie("image rm gone:1").succeeds();
+    cluster.within(secs(90), "a copy goes with its original", || {
+        (copies(&cluster, "gone:1") == 0)
+            .then_some(())
+            .ok_or(String::new())
+    });
+
+    cluster.power_off(0);
+    let (host, file) = (cluster.host(1), FILE.replace("mode: global", "replicas: 1"));
+    eventually("the lost manager is down", || {
+        let nodes = host.wharfie("node ls").stdout;
+        nodes.contains("Down").then_some(()).ok_or(nodes)
+    });
+    (host.compose("app", &file, "up -d").succeeds()).says("node0 did not respond");
+    assert_eq!(version(host), "one");
+    host.wharfie("-p app down").succeeds();
+}
+
+#[test]
+fn a_remote_build_sends_only_the_changed_part_of_a_file() {
+    let cluster = Cluster::nodes(2);
+    let (client, server) = (cluster.host(0), cluster.host(1));
+    let (socket, address) = (server.path("run/wharfie.sock"), cluster.address(1));
+    let mut proxy = (server.command("socat"))
+        .arg("TCP-LISTEN:2375,reuseaddr,fork")
+        .arg(format!("UNIX-CONNECT:{}", socket.display()))
+        .spawn()
+        .unwrap();
+    let context = client.path("context");
+    fs::create_dir(&context).unwrap();
+    let dockerfile = "FROM busybox:1.35\nCOPY . /app\nRUN cd /app && md5sum -c sums\n";
+    fs::write(context.join("Dockerfile"), dockerfile).unwrap();
+    server.import("busybox", "busybox:1.35", &[]);
+    let (context, remote) = (context.display(), format!("-H tcp://{address}:2375"));
+    eventually("the proxy answers", || {
+        let ran = client.wharfie(&format!("{remote} image ls"));
+        (ran.code == 0).then_some(()).ok_or(ran.to_string())
+    });
+    let bytes_after = |edit: &str| {
+        (client.shell(&format!("cd {context} && {edit} && md5sum *.jar >sums"))).succeeds();
+        let line = format!("{remote} image build {context}");
+        let build = || drop(client.wharfie(&line).succeeds().never_says("whole files"));
+        cluster.traffic(build)[0].1
+    };
+    assert!(bytes_after("head -c 8MB /dev/urandom >1.jar") > 8 * MEGABYTE);
+    for edit in [
+        "printf new | dd of=1.jar bs=1 seek=3000000 conv=notrunc",
+        "echo new | cat - 1.jar >2.jar && rm 1.jar",
+    ] {
+        let bytes = bytes_after(edit);
+        assert!(bytes < MEGABYTE / 5, "{edit}: {bytes} bytes");
+    }
+    proxy.kill().unwrap();
+    proxy.wait().unwrap();
 }
 
 #[test]

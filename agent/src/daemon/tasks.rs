@@ -233,6 +233,9 @@ impl Tasks {
         background.spawn(wharfie_api::run_snapshots(config.context.clone()).boxed());
         background
             .spawn(wharfie_api::collect_images(config.context.clone(), config.image_gc).boxed());
+        background.spawn(
+            wharfie_api::keep_second_copies(config.context.clone(), config.image_gc).boxed(),
+        );
         background.spawn(wharfie_api::replicate_images(config.context.clone()).boxed());
         background
             .spawn(autolock::follow(config.context.key_file.clone(), manager.states()).boxed());

@@ -23,7 +23,9 @@ impl Builder {
         let file = Dockerfile::parse(request.dockerfile.clone(), &request.text);
         let mut paths = BTreeSet::new();
         for request in request.by_platform() {
-            let (plan, _) = self.plan(&file, &request.options()?, &request).await?;
+            // The build itself shows the warnings.
+            let options = request.options()?;
+            let (plan, _) = self.plan(&file, &options, &request, &drop).await?;
             paths.extend(read_paths(&plan.graph));
         }
         request.pull = false;

@@ -246,7 +246,8 @@ impl Builder {
         events: Reporter,
     ) -> Result<PlatformBuild, BuildError> {
         let options = request.options()?;
-        let (plan, layers) = self.plan(file, &options, &request).await?;
+        let warn = |text| events.send(BuildEvent::Warning { text });
+        let (plan, layers) = self.plan(file, &options, &request, &warn).await?;
         for entitlement in entitlements(&plan.graph) {
             if !request.allowed.iter().any(|allowed| allowed == entitlement) {
                 return Err(BuildError::Entitlement(entitlement.to_owned()));
@@ -367,6 +368,7 @@ impl Builder {
         file: &Dockerfile,
         options: &BuildOptions,
         request: &BuildRequest,
+        warn: &(dyn Fn(String) + Sync),
     ) -> Result<(Plan, UsedLayers), BuildError> {
         let mut images: BTreeMap<ImageRequest, BaseImage> = BTreeMap::new();
         let mut layers = UsedLayers::default();
@@ -375,7 +377,7 @@ impl Builder {
                 Ok(Planned::Ready(plan)) => return Ok((*plan, layers)),
                 Ok(Planned::NeedsImages(missing)) => {
                     for wanted in missing {
-                        let base = self.base_image(&wanted, request, &mut layers).await;
+                        let base = self.base_image(&wanted, request, &mut layers, warn).await;
                         let base = base.map_err(|error| placed(file, &wanted.reference, error))?;
                         images.insert(wanted, base);
                     }
@@ -390,6 +392,7 @@ impl Builder {
         wanted: &ImageRequest,
         request: &BuildRequest,
         layers: &mut UsedLayers,
+        warn: &(dyn Fn(String) + Sync),
     ) -> Result<BaseImage, BuildError> {
         let failed = |error: ImageError| BuildError::BaseImage {
             reference: wanted.reference.clone(),
@@ -432,30 +435,35 @@ impl Builder {
                     .iter()
                     .max_by_key(|image| platform.suitability(&image.config.platform))
             });
-        // A copy that a deployment has left here may be older than another manager's build.
+        // A copy that a deployment has left here may be older than another node's build.
         let may_be_elsewhere = (known.as_ref()).map_or(policy == PullPolicy::Missing, |image| {
             self.images.is_cached(&image.id)
         });
-        let known = if built.is_none() && may_be_elsewhere {
+        let (known, doubt) = if built.is_none() && may_be_elsewhere {
             let peer_images = self.puller.peer_images();
             let pulled = peer_images.pull_built(&wanted.reference, &platform).await;
             let pulled = pulled.map_err(|error| {
                 let reason = error.to_string();
                 failed(ImageError::Interrupted { reason })
             })?;
-            pulled.filter(|image| suits(image)).or(known)
+            let image = pulled.image.filter(|image| suits(image)).or(known);
+            (image, pulled.warning)
         } else {
-            known
+            (known, None)
         };
+        // It does not matter if the registry has the image.
+        let warn_of_doubt = || doubt.iter().cloned().for_each(warn);
         let image = match (built, known) {
             // The node's policy has checked the bases of that build.
             (Some(image), _) => image.clone(),
             (None, Some(image)) => {
+                warn_of_doubt();
                 self.puller.check(needed, &image).await.map_err(failed)?;
                 image
             }
             (None, None) => {
-                let image = self.puller.ensure(needed).await.map_err(failed)?;
+                let pulled = self.puller.ensure(needed).await;
+                let image = pulled.inspect_err(|_| warn_of_doubt()).map_err(failed)?;
                 if let Some(own) = own.filter(|own| !suits(own)) {
                     // Containers keep using the image for this host's platform.
                     self.images

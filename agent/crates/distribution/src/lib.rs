@@ -18,7 +18,7 @@
 //! every service. A *digest* is accepted only with the manifests that prove it.
 //!
 //! A worker may pull only the images of its own tasks, and of tasks that are about to be placed on it. A
-//! manager may pull any image. A node serves
+//! manager, or a worker that is trusted with [`builds`], may pull any image. A node serves
 //! a few blobs at a time and responds "busy" to other nodes, which then pull from the nodes that
 //! were served first. Nodes that want the same layer at the same time [`relay`] it to each other.
 //!
@@ -48,6 +48,7 @@
 //! ```
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
 
+mod builds;
 pub mod follow;
 pub mod image_policy;
 mod locate;
@@ -75,6 +76,7 @@ use wharfie_image::{Image, ImageError, Images, Reference};
 use wharfie_model::image::{ImagePin, registry_of};
 use wharfie_sys::body::Body;
 
+pub use self::builds::Lookup;
 use self::locate::PullGrant;
 
 /// Maximum number of blobs that this node sends concurrently, across all nodes. More would slow
@@ -119,12 +121,19 @@ pub struct LocalImage {
     /// The time at which it was pushed to that node's registry.
     #[serde(default)]
     pub pushed: Option<u64>,
-    /// Whether that node has pulled it on its own, so that no user has given it the name there.
+    /// Whether that node has pulled it for a container, so that `updated` is only the time of its arrival.
     #[serde(default)]
     pub is_cached: bool,
     /// Exposed ports, such as `80/tcp`.
     #[serde(default)]
     pub exposed_ports: BTreeSet<String>,
+}
+
+impl LocalImage {
+    /// Returns whether this is a deployment's copy of an image that no registry has.
+    pub fn is_deployed_copy(&self) -> bool {
+        self.is_cached && self.pin.digest.is_none()
+    }
 }
 
 impl PeerImages {
@@ -160,6 +169,11 @@ impl PeerImages {
                 handler(self, locate::serve_name),
             )
             .route(
+                builds::OWN_PATH,
+                RequiredRole::Manager,
+                handler(self, builds::serve_own),
+            )
+            .route(
                 registry::managers::PATH,
                 RequiredRole::Manager,
                 handler(self, registry::managers::serve),
@@ -186,6 +200,11 @@ impl PeerImages {
                 handler(self, locate::serve_access),
             )
             .route(
+                builds::BUILT_PATH,
+                RequiredRole::Member,
+                handler(self, builds::serve_built),
+            )
+            .route(
                 needed::PATH,
                 RequiredRole::Member,
                 handler(self, needed::serve),
@@ -210,7 +229,8 @@ impl PeerImages {
             pin: pin_of(&image, name),
             updated: image.updated,
             pushed: self.images.pushed_at(name),
-            is_cached: self.images.is_cached(&image.id),
+            is_cached: self.images.is_cached(&image.id)
+                && !self.images.second_copies().contains_key(&image.id),
             exposed_ports: image.config.defaults.exposed_ports.clone(),
         })
     }

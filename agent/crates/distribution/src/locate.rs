@@ -24,7 +24,7 @@ use wharfie_cluster::peer;
 use wharfie_cluster::peer::{Caller, CallerRole, PeerAddress};
 use wharfie_image::{DigestProof, ImageId, Reference};
 use wharfie_model::id::NodeId;
-use wharfie_model::node::{NodeStatus, Role};
+use wharfie_model::node::{Node, NodeStatus, Role};
 use wharfie_sys::body::Body;
 
 use super::{LocalImage, PeerImageError, PeerImages};
@@ -57,8 +57,8 @@ pub(super) struct PullGrant {
 }
 
 #[derive(Serialize, Deserialize)]
-struct ResolveRequest {
-    name: String,
+pub(super) struct ResolveRequest {
+    pub(super) name: String,
 }
 
 /// The image that another node has for a name.
@@ -124,10 +124,10 @@ fn providers(state: &State, image: &str, requester: &NodeId) -> Option<Providers
     Some(providers)
 }
 
-/// Returns whether a node may pull the image: it is a manager, or a worker with a task that needs
+/// Returns whether a node may pull the image: it is a builder, or a worker with a task that needs
 /// the image.
 fn may_pull(state: &State, node: &NodeId, image: &str) -> bool {
-    if (state.nodes.get(node)).is_some_and(|node| node.role == Role::Manager) {
+    if (state.nodes.get(node)).is_some_and(|node| node.is_builder()) {
         return true;
     }
     state
@@ -207,19 +207,6 @@ impl PeerImages {
         Some(latest(self.resolve_on(self.other_managers(), name).await)?.0)
     }
 
-    /// Resolves a name on this node. Unless a user or a registry has provided that image, a later build
-    /// or load on another manager takes precedence: a deployment's copy may be outdated.
-    pub async fn resolve_with_builds(&self, name: &str) -> Option<LocalImage> {
-        let local = self.resolve_locally(name);
-        if (local.as_ref()).is_some_and(|it| !it.is_cached || it.pin.digest.is_some()) {
-            return local;
-        }
-        let mut builds = self.resolve_on(self.other_managers(), name).await;
-        builds.retain(|(image, _)| !image.is_cached && image.pin.digest.is_none());
-        let build = latest(builds).map(|(image, _)| image);
-        local.into_iter().chain(build).max_by_key(|it| it.updated)
-    }
-
     pub(super) fn other_managers(&self) -> Vec<PeerAddress> {
         let own = self.membership.node();
         match self.states.get().map(|states| states.borrow()) {
@@ -254,34 +241,41 @@ impl PeerImages {
     }
 
     async fn resolve_on(&self, nodes: Vec<PeerAddress>, name: &str) -> Vec<(LocalImage, NodeId)> {
+        let answers = self.ask_for_name(nodes, name).await.into_iter();
+        answers
+            .filter_map(|(node, image)| Some((image?, node)))
+            .collect()
+    }
+
+    /// Returns what each node that answers in time has under a name.
+    pub(super) async fn ask_for_name(
+        &self,
+        nodes: Vec<PeerAddress>,
+        name: &str,
+    ) -> BTreeMap<NodeId, Option<LocalImage>> {
         let request = &ResolveRequest {
             name: name.to_owned(),
         };
         let peers = self.membership.peers();
         let resolve = async |node: PeerAddress| {
             let response = peers.call::<Option<ResolveResponse>>(&node, RESOLVE_PATH, request);
-            Some((response.await.ok()??.verify(name)?, node.node))
+            let image = response.await.ok()?.and_then(|it| it.verify(name));
+            Some((node.node, image))
         };
-        let images = stream::iter(nodes)
+        let answers = stream::iter(nodes)
             .map(resolve)
             .buffer_unordered(MAX_CONCURRENT_RESOLVES)
             .take_until(sleep(RESOLVE_TIMEOUT))
             .filter_map(ready);
-        images.collect().await
+        answers.collect().await
     }
 
     /// Returns the ready nodes with this role, excluding this node.
     fn other_nodes(&self, state: &State, role: Role) -> Vec<PeerAddress> {
         let own = self.membership.node();
         (state.nodes.values())
-            .filter(|node| node.role == role && node.status == NodeStatus::Ready && node.id != *own)
-            .filter_map(|node| {
-                let (id, address) = (node.id.clone(), node.address?);
-                Some(match role {
-                    Role::Manager => PeerAddress::manager(id, address),
-                    Role::Worker => PeerAddress::member(id, address),
-                })
-            })
+            .filter(|node| node.role == role && node.id != *own)
+            .filter_map(|node| address_of(node))
             .collect()
     }
 
@@ -305,9 +299,18 @@ impl PeerImages {
     }
 }
 
+/// Returns a node's address, unless it is down.
+pub(super) fn address_of(node: &Node) -> Option<PeerAddress> {
+    let address = node.address.filter(|_| node.status == NodeStatus::Ready)?;
+    Some(match node.role {
+        Role::Manager => PeerAddress::manager(node.id.clone(), address),
+        Role::Worker => PeerAddress::member(node.id.clone(), address),
+    })
+}
+
 /// Returns the most recently pushed image or, failing that, the most recently updated one. Every
 /// caller breaks ties within the same second in the same way.
-fn latest(images: Vec<(LocalImage, NodeId)>) -> Option<(LocalImage, NodeId)> {
+pub(super) fn latest(images: Vec<(LocalImage, NodeId)>) -> Option<(LocalImage, NodeId)> {
     images.into_iter().max_by(|(a, node_a), (b, node_b)| {
         let (time_a, time_b) = ((a.pushed, a.updated), (b.pushed, b.updated));
         (time_a, node_b).cmp(&(time_b, node_a))
@@ -382,7 +385,7 @@ async fn resolve_with_proof(peer_images: &PeerImages, name: &str) -> Option<Reso
     Some(ResolveResponse { image, proof })
 }
 
-fn not_a_manager() -> Response<Body> {
+pub(super) fn not_a_manager() -> Response<Body> {
     peer::refuse(StatusCode::NOT_FOUND, "this node is not a manager")
 }
 

@@ -57,7 +57,7 @@ struct BlobClient {
 
 impl PeerImages {
     /// Pulls an image from the nodes that have it, and tags it with the name that it was deployed by.
-    /// Only an image from a registry takes that name from a user's own image.
+    /// Only an image from a registry takes that name from a user's own image, or from its second copy.
     ///
     /// # Errors
     ///
@@ -97,7 +97,7 @@ impl PeerImages {
                 providers: &client,
             };
             let mut names = names(name, pin);
-            names.retain(|name| pin.digest.is_some() || !self.is_named_by_user(name));
+            names.retain(|name| pin.digest.is_some() || !self.is_name_reserved(name));
             let pulled = self
                 .images
                 .pull_from_peers(&id, names, platform, sources, progress);
@@ -121,9 +121,10 @@ impl PeerImages {
         }
     }
 
-    fn is_named_by_user(&self, name: &Reference) -> bool {
-        let image = self.images.resolve(&name.canonical());
-        image.is_ok_and(|image| !self.images.is_cached(&image.id))
+    fn is_name_reserved(&self, name: &Reference) -> bool {
+        self.images.resolve(&name.canonical()).is_ok_and(|it| {
+            !self.images.is_cached(&it.id) || self.images.second_copies().contains_key(&it.id)
+        })
     }
 
     /// Returns the image and digest that a name in the cluster's own registry resolves to.
@@ -141,6 +142,7 @@ impl PeerImages {
                 exposed_ports: image.exposed_ports,
                 // Nodes inspect the image itself.
                 platforms: Vec::new(),
+                layers: Vec::new(),
             })
         });
         remote.ok_or_else(|| ImageError::NoSuchImage {
@@ -205,34 +207,6 @@ impl PeerImages {
             .contains(id)
             .then(|| self.membership.node().clone());
         Ok(others.into_iter().map(|it| it.node).chain(own).collect())
-    }
-
-    /// Pulls the image that another manager has built or loaded under a name, unless this node has a newer
-    /// one. The copy gets no name, which would hide the next build.
-    ///
-    /// # Errors
-    ///
-    /// As [`Self::pull`].
-    pub async fn pull_built(
-        &self,
-        name: &str,
-        platform: &Platform,
-    ) -> Result<Option<Arc<Image>>, PeerImageError> {
-        let found = match self.resolve_locally(name) {
-            Some(_) => self.resolve_with_builds(name).await,
-            None => self.resolve_on_managers(name).await,
-        };
-        let Some(pin) = found.map(|it| it.pin).filter(|it| it.digest.is_none()) else {
-            return Ok(None);
-        };
-        if let Ok(image) = self.images.resolve(&pin.id) {
-            return Ok(Some(image));
-        }
-        let by_id = pin.id.parse().map_err(ImageError::from)?;
-        match self.pull(&pin, &by_id, platform, &Progress::new()).await {
-            Err(PeerImageError::Image(ImageError::Platform { .. })) => Ok(None),
-            pulled => pulled.map(Some),
-        }
     }
 
     /// Asks the providers for their manifests, the most likely first, until enough have the image.

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use scheduler::state::State;
 use tokio::time::{sleep, timeout};
-use wharfie_image::{Platform, Progress};
+use wharfie_image::Platform;
 use wharfie_model::container::ContainerSpec;
 use wharfie_model::fencing::NodeLossPolicy;
 use wharfie_model::image::ImagePin;
@@ -50,13 +50,12 @@ impl PeerImages {
         spec: &ContainerSpec,
     ) -> Result<(), Box<dyn Error + Send + Sync>> {
         let is_in_registry = pin.digest.is_some() && !self.hosts(&spec.image);
-        if !is_in_registry && self.images.resolve(&pin.id).is_err() {
+        if !is_in_registry {
             let platform = spec
                 .platform
                 .as_deref()
                 .map_or_else(|| Ok(Platform::host()), str::parse)?;
-            self.pull(pin, &pin.id.parse()?, &platform, &Progress::new())
-                .await?;
+            self.pull_unnamed(&pin.id, &platform).await?;
         }
         Ok(())
     }

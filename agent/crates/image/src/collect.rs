@@ -86,7 +86,9 @@ fn is_cached(metadata: &MetadataStore, id: &ImageId) -> bool {
 }
 
 fn is_collectable(metadata: &MetadataStore, id: &ImageId) -> bool {
-    (is_cached(metadata, id) || !metadata.names.values().any(|named| named == id))
+    // A second copy may be the last one.
+    let is_spare = (metadata.images.get(id)).is_some_and(|it| it.is_cached && it.owner.is_none());
+    (is_spare || !metadata.names.values().any(|named| named == id))
         && !metadata
             .indexes
             .values()

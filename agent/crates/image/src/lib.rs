@@ -91,6 +91,7 @@ mod recovery;
 pub mod reference;
 mod registry;
 mod removal;
+mod second_copy;
 mod split;
 mod spool;
 mod store;
@@ -136,6 +137,8 @@ pub mod internal {
     pub use crate::layer::{LayerContent, LayerLimits, unpack as unpack_layer};
     pub use crate::manifest::{Document, IndexEntry, Manifest, select};
 }
+
+pub use second_copy::OwnImage;
 
 use layer::LayerLimits;
 use metadata::{LayerRecord, MetadataStore};
@@ -225,6 +228,8 @@ pub struct RemoteImage {
     /// Exposed ports, such as `80/tcp`.
     pub exposed_ports: BTreeSet<String>,
     pub platforms: Vec<Platform>,
+    /// The diff ID of each layer, and its compressed size in bytes. Empty if no registry sent them.
+    pub layers: Vec<(Digest, u64)>,
 }
 
 /// Options of `docker import`.
@@ -448,7 +453,7 @@ impl Images {
         self.update(move |metadata| match metadata.images.get_mut(&id) {
             Some(image) => {
                 image.updated = pull::now();
-                image.is_cached = false;
+                (image.is_cached, image.owner) = (false, None);
                 match source.name.and_then(|source| metadata.indexes.get(&source)) {
                     Some(index) => metadata.set_index(name, id, index.clone()),
                     None => metadata.set_name(name, id),

@@ -10,6 +10,7 @@ mod index;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use wharfie_model::id::NodeId;
 
 use super::digest::Digest;
 use super::error::ImageError;
@@ -64,6 +65,9 @@ pub(crate) struct ImageRecord {
     /// Whether the node has pulled it on its own, and no user has pulled, loaded or tagged it since.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_cached: bool,
+    /// The node whose image this one is the [second copy](crate::second_copy) of.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) owner: Option<NodeId>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -43,7 +43,9 @@ struct ResolvedImage {
 
 impl ResolvedImage {
     fn into_remote_image(self) -> RemoteImage {
+        let sizes = self.manifest.layers.iter().map(|layer| layer.size);
         RemoteImage {
+            layers: self.config.diff_ids.iter().copied().zip(sizes).collect(),
             id: Digest::of(&self.config_json),
             digest: self.digest,
             document: Some(self.document),
@@ -334,7 +336,7 @@ impl Images {
         self.update(move |metadata| {
             if let Some(record) = metadata.images.get_mut(&id) {
                 record.updated = now();
-                record.is_cached = false;
+                (record.is_cached, record.owner) = (false, None);
             }
             Ok(())
         })
@@ -382,6 +384,7 @@ impl Images {
             diff_ids,
             updated: now(),
             is_cached: false,
+            owner: None,
         };
         self.update(move |metadata| {
             metadata.layers.extend(known);

@@ -50,9 +50,11 @@ pub(crate) async fn preview(
         ));
     }
     for transfer in &answer.transfers {
-        let size = transfer
-            .bytes
-            .map_or_else(|| "an unknown amount".to_owned(), output::decimal_size);
+        let size = match transfer.bytes.map(output::decimal_size) {
+            Some(size) if transfer.is_estimate => format!("up to about {size}"),
+            Some(size) => size,
+            None => "an unknown amount".to_owned(),
+        };
         output::note(format!(
             "image {}: {size} to {}",
             transfer.image, transfer.node

@@ -158,7 +158,19 @@ impl fmt::Display for NodeConflict {
     }
 }
 
+/// With the value `true`, this label trusts a worker with images as if it were a manager.
+pub const BUILDER_LABEL: &str = "wharfie.builder";
+
 impl Node {
+    /// Returns whether the node may pull any image, and other nodes use the images that are built on it.
+    pub fn is_builder(&self) -> bool {
+        self.role == Role::Manager
+            || self
+                .labels
+                .get(BUILDER_LABEL)
+                .is_some_and(|it| it == "true")
+    }
+
     /// Returns the hostname, or the id if the node has no hostname.
     pub fn name(&self) -> &str {
         match self.description.hostname.as_str() {

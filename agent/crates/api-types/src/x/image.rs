@@ -29,8 +29,10 @@ pub struct Inventory {
 pub struct PlannedTransfer {
     pub image: String,
     pub node: String,
-    /// The size on a slow link. `None` if the responding manager does not have the image.
+    /// The size on a slow link. `None` if neither the responding manager nor a registry has the image.
     pub bytes: Option<u64>,
+    /// Whether `bytes` is the size of the missing layers in their registry. Deltas may save much of it.
+    pub is_estimate: bool,
 }
 
 /// The space that images take on one node. Sizes count deduplicated files in full.
@@ -38,9 +40,11 @@ pub struct PlannedTransfer {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct NodeDiskUsage {
+    /// Whether this is the responding node.
+    pub is_local: bool,
     pub images: usize,
     pub image_bytes: u64,
-    /// The layers of images that no user has put there, and that nothing needs.
+    /// The layers that `image prune --all` on the responding node would remove from this one.
     pub reclaimable_bytes: u64,
     pub build_cache_bytes: u64,
     pub free_bytes: u64,

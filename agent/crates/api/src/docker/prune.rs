@@ -13,7 +13,7 @@ use wharfie_api_types::docker::usage::{
 };
 use wharfie_api_types::x::container::FreezerState;
 use wharfie_api_types::x::event::EventType;
-use wharfie_image::{ContainerUse, ImageId, Prune};
+use wharfie_image::{ContainerUse, Image, ImageId, Prune};
 use wharfie_model::id::NodeId;
 use wharfie_model::network::Network;
 use wharfie_model::task::DesiredState;
@@ -239,6 +239,26 @@ pub(crate) async fn volumes(context: &Context, request: &ApiRequest) -> ApiResul
     }))
 }
 
+/// A service may have no container at the moment, because of its schedule or its scale.
+fn current_images(state: &State) -> BTreeSet<&str> {
+    (state.services.values())
+        .filter(|service| !service.is_standalone() && service.removal.is_none())
+        .flat_map(|service| service.spec.container.pins())
+        .map(|pin| pin.id.as_str())
+        .collect()
+}
+
+/// Returns the images that `image prune --all` would remove from this node.
+pub(crate) fn unused_images(context: &Context) -> Vec<Arc<Image>> {
+    let (state, mut images) = (context.state(), context.images.list());
+    let current = current_images(&state);
+    images.retain(|image| {
+        !current.contains(image.id.to_string().as_str())
+            && img::used_by(&state, &image.id) == ContainerUse::Unused
+    });
+    images
+}
+
 /// Returns the images that match the filters and that no service will need later.
 fn image_candidates(
     context: &Context,
@@ -256,12 +276,7 @@ fn image_candidates(
     } else {
         Prune::Dangling
     };
-    // A service may have no container at the moment, because of its schedule or its scale.
-    let current: BTreeSet<&str> = (state.services.values())
-        .filter(|service| !service.is_standalone() && service.removal.is_none())
-        .flat_map(|service| service.spec.container.pins())
-        .map(|pin| pin.id.as_str())
-        .collect();
+    let current = current_images(state);
     // An image whose tag has moved to a newer build cannot be pulled again, and `rollback` needs
     // it.
     let way_back: BTreeSet<&str> = (state.services.values())

@@ -6,6 +6,7 @@ pub(super) mod nodes;
 pub(super) mod prefetch;
 pub(crate) mod replicate;
 pub(super) mod rollback;
+pub(crate) mod second_copies;
 
 use wharfie_api_types::x::image::{Inventory, InventoryRequest};
 use wharfie_image::Digest;

@@ -14,7 +14,7 @@
 //! push takes precedence, whichever manager received it, and the `always` and `every_…` policies
 //! behave like `missing`.
 //!
-//! An image that no registry has may be rebuilt on any manager. Unless a user has named it on this one,
+//! An image that no registry has may be rebuilt on any builder. Unless a user has named it on this one,
 //! the latest build on the others counts as the local image.
 //!
 //! Otherwise, a deployment without changes makes no requests unless the policy requires it. On another
@@ -31,7 +31,7 @@ use scheduler::state::State;
 use tokio::time::timeout;
 use wharfie_distribution::puller;
 use wharfie_distribution::puller::ImageRequest;
-use wharfie_distribution::{LocalImage, pin_of};
+use wharfie_distribution::{LocalImage, Lookup, pin_of};
 use wharfie_image::{Credentials, ImageError, Platform, Reference, RemoteImage};
 use wharfie_model::cluster::Secret;
 use wharfie_model::container::{ContainerSpec, PullPolicy};
@@ -288,25 +288,24 @@ pub(super) async fn resolve(
         )));
     }
     let mut local = peer_images.resolve_locally(&spec.image);
-    let may_be_built =
-        (resolution.known.as_ref()).map_or(local.is_some(), |it| it.pin.digest.is_none());
-    if may_be_built {
-        local = peer_images.resolve_with_builds(&spec.image).await;
+    if (resolution.known.as_ref()).is_none_or(|it| it.pin.digest.is_none()) {
+        let Lookup { image, warning } = peer_images.resolve_with_builds(&spec.image).await;
+        let pin =
+            (image.as_ref().map(|it| &it.pin)).or(resolution.known.as_ref().map(|it| &it.pin));
+        warnings.extend(warning.filter(|_| pin.is_some_and(|pin| pin.digest.is_none())));
+        local = image;
     }
     if let Some(known) = &resolution.known {
         let since = seconds(known.since);
         let pushed = peer_images.pushed_since(&spec.image, since).await;
         let pushed = pushed.filter(|pushed| !is_built_since(local.as_ref(), pushed, known));
-        let newer = pushed.or(local.filter(|local| local.updated >= since));
+        let newer = pushed.or(local.filter(|it| it.updated >= since && !it.is_deployed_copy()));
         return Ok(Some(
             newer.map_or_else(|| known.pin.clone(), |image| image.pin),
         ));
     }
     if let Some(local) = local {
         return Ok(Some(local.pin));
-    }
-    if let Some(image) = peer_images.resolve_on_managers(&spec.image).await {
-        return Ok(Some(image.pin));
     }
     let from_registry = async {
         if spec.pull_policy == PullPolicy::Never {

@@ -54,8 +54,14 @@ pub(super) async fn plan(
     let plan = plan::deployment(&state, prepared.stack.clone(), prepared.options, state.at)
         .map_err(EngineError::from)?;
     Ok(Json(PlanAnswer {
-        transfers: delivery::deployment::transfers(context, &plan, &prepared.stack, &images.pins)
-            .await,
+        transfers: delivery::deployment::transfers(
+            context,
+            &plan,
+            &prepared.stack,
+            &images.pins,
+            &prepared.logins,
+        )
+        .await,
         unknown_readiness: unknown_readiness(context, &plan, &prepared.stack, &images.pins),
         plan,
         pins: images.pins,

@@ -25,6 +25,7 @@ fn metadata(shorthand: &str) -> MetadataStore {
             diff_ids,
             updated: 0,
             is_cached: false,
+            owner: None,
         };
         let names = names
             .split_whitespace()

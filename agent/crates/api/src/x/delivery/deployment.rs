@@ -7,7 +7,8 @@ use scheduler::control_plane::command::DeployOptions;
 use scheduler::plan::{self, Plan};
 use scheduler::state::State;
 use wharfie_api_types::x::image::{Inventory, InventoryRequest, PlannedTransfer, failed_pull};
-use wharfie_image::Image;
+use wharfie_image::{Digest, Image, RemoteImage};
+use wharfie_model::cluster::Secret;
 use wharfie_model::container::ContainerSpec;
 use wharfie_model::id::NodeId;
 use wharfie_model::image::ImagePin;
@@ -17,7 +18,7 @@ use wharfie_sys::tasks;
 
 use super::{digests, inventory, prefetch};
 use crate::error::EngineError;
-use crate::x::image_resolution::images_of;
+use crate::x::image_resolution::{Resolution, ask_registry, images_of};
 use crate::{Context, proxy};
 
 /// A pinned image, and the nodes that get a container with it.
@@ -162,6 +163,7 @@ pub(in crate::x) async fn transfers(
     plan: &Plan,
     stack: &Stack,
     pins: &BTreeMap<String, ImagePin>,
+    logins: &BTreeMap<String, Secret>,
 ) -> Vec<PlannedTransfer> {
     let (state, mut transfers) = (context.state(), Vec::new());
     if !prefetch::is_supported(&state) {
@@ -170,6 +172,13 @@ pub(in crate::x) async fn transfers(
     for (spec, nodes) in deliveries(&state, plan, stack, pins) {
         let id = spec.pin.as_ref().map_or("", |pin| &pin.id);
         let (image, mut sizes) = (context.images.resolve(id).ok(), BTreeMap::new());
+        let is_in_registry = spec.pin.as_ref().is_some_and(|pin| pin.digest.is_some());
+        let remote = if image.is_none() && is_in_registry && !nodes.is_empty() {
+            let answer = ask_registry(context, &Resolution::new(&spec, logins)).await;
+            (answer.ok()).filter(|it| it.id.to_string() == id && !it.layers.is_empty())
+        } else {
+            None
+        };
         for node in &nodes {
             if state
                 .node_tasks(node)
@@ -177,23 +186,55 @@ pub(in crate::x) async fn transfers(
             {
                 continue;
             }
-            let bytes = match &image {
-                // The plan says that the size is unknown.
-                Some(image) => measure(context, image, &spec.image, node, &mut sizes)
+            // After an error, the plan says that the size is unknown.
+            let bytes = match (&image, &remote) {
+                (Some(image), _) => measure(context, image, &spec.image, node, &mut sizes)
                     .await
                     .ok(),
-                None => None,
+                (None, Some(image)) => estimate(context, image, &spec.image, node).await.ok(),
+                (None, None) => None,
             };
             if bytes != Some(0) {
                 transfers.push(PlannedTransfer {
                     image: spec.image.clone(),
                     node: name_of(&state, node).to_owned(),
                     bytes,
+                    is_estimate: remote.is_some(),
                 });
             }
         }
     }
     transfers
+}
+
+async fn inventory_of(
+    context: &Context,
+    node: &NodeId,
+    name: &str,
+    layers: &BTreeSet<Digest>,
+) -> Result<Inventory, EngineError> {
+    let request = InventoryRequest {
+        name: name.to_owned(),
+        layers: layers.iter().map(ToString::to_string).collect(),
+    };
+    match proxy::node_target(context, &context.state(), node) {
+        Some(target) => proxy::post_json(context, &target, "/x/images/inventory", &request).await,
+        None => inventory(context, &request),
+    }
+}
+
+/// Sums the sizes that a registry declares for the layers that a node lacks.
+async fn estimate(
+    context: &Context,
+    image: &RemoteImage,
+    name: &str,
+    node: &NodeId,
+) -> Result<u64, EngineError> {
+    let mut sizes = BTreeMap::from_iter(image.layers.iter().copied());
+    let layers = sizes.keys().copied().collect();
+    let known = digests(&inventory_of(context, node, name, &layers).await?.known)?;
+    sizes.retain(|layer, _| !known.contains(layer));
+    Ok(sizes.into_values().fold(0, u64::saturating_add))
 }
 
 /// Encodes the layers that a node lacks. `sizes` remembers the result for each layer and its bases.
@@ -205,14 +246,7 @@ async fn measure(
     sizes: &mut BTreeMap<(String, Vec<String>), u64>,
 ) -> Result<u64, EngineError> {
     let layers = BTreeSet::from_iter(image.config.diff_ids.iter().copied());
-    let request = InventoryRequest {
-        name: name.to_owned(),
-        layers: layers.iter().map(ToString::to_string).collect(),
-    };
-    let Inventory { known, bases } = match proxy::node_target(context, &context.state(), node) {
-        Some(target) => proxy::post_json(context, &target, "/x/images/inventory", &request).await?,
-        None => inventory(context, &request)?,
-    };
+    let Inventory { known, bases } = inventory_of(context, node, name, &layers).await?;
     let mut total = 0;
     for layer in &layers - &BTreeSet::from_iter(digests(&known)?) {
         let key = (layer.to_string(), bases.clone());

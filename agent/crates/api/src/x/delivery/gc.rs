@@ -115,13 +115,25 @@ async fn prune_cache(
     Ok(())
 }
 
-/// Returns how many bytes the disk uses beyond a percentage, computed as df(1) does.
-fn bytes_above(context: &Context, percent: u8) -> Result<u64, EngineError> {
+/// Returns how many bytes the disk uses beyond a percentage.
+pub(super) fn bytes_above(context: &Context, percent: u8) -> Result<u64, EngineError> {
+    let (used, allowed) = used_and_allowed_bytes(context, percent)?;
+    Ok(used.saturating_sub(allowed))
+}
+
+/// Returns how many more bytes the disk may use until it reaches a percentage.
+pub(super) fn bytes_below(context: &Context, percent: u8) -> Result<u64, EngineError> {
+    let (used, allowed) = used_and_allowed_bytes(context, percent)?;
+    Ok(allowed.saturating_sub(used))
+}
+
+/// Computes percentages as df(1) does.
+fn used_and_allowed_bytes(context: &Context, percent: u8) -> Result<(u64, u64), EngineError> {
     let disk =
         statvfs(&context.images.layers_root()).map_err(|error| EngineError::internal(&error))?;
     let used = disk.blocks().saturating_sub(disk.blocks_free());
     let allowed = (used + disk.blocks_available()) * u64::from(percent) / 100;
-    Ok(used.saturating_sub(allowed) * disk.fragment_size())
+    Ok((used * disk.fragment_size(), allowed * disk.fragment_size()))
 }
 
 pub(super) async fn unused(context: &Context) -> Result<Vec<Arc<Image>>, EngineError> {

@@ -1,5 +1,6 @@
 //! Asks every node about its pulls and its disk, and prunes images across the cluster.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -8,9 +9,11 @@ use scheduler::status::PullStatus;
 use tokio::time::timeout;
 use wharfie_api_types::x::image::{NodeDiskUsage, NodePrune, NodeResult};
 use wharfie_builder::PruneSelection;
+use wharfie_image::Image;
 
 use super::gc;
 use crate::Context;
+use crate::docker::prune::unused_images;
 use crate::error::EngineError;
 use crate::proxy::{self, Target};
 
@@ -75,7 +78,15 @@ pub(in crate::x) async fn usage(context: &Context) -> Vec<NodeResult<NodeDiskUsa
         Some(target) => {
             async move { proxy::get_json(context, &target, "/x/host/images/usage").await }.boxed()
         }
-        None => own_usage(context).boxed(),
+        // Docker's endpoints prune this node, and remove more.
+        None => async {
+            let usage = usage_with(context, &unused_images(context)).await?;
+            Ok(NodeDiskUsage {
+                is_local: true,
+                ..usage
+            })
+        }
+        .boxed(),
     })
     .await
 }
@@ -95,11 +106,19 @@ pub(in crate::x) async fn prune(context: &Context, what: NodePrune) -> Vec<NodeR
 
 /// `GET /x/host/images/usage`
 pub(in crate::x) async fn own_usage(context: &Context) -> Result<NodeDiskUsage, EngineError> {
+    usage_with(context, &gc::unused(context).await?).await
+}
+
+async fn usage_with(
+    context: &Context,
+    unused: &[Arc<Image>],
+) -> Result<NodeDiskUsage, EngineError> {
     let images = &context.images;
     Ok(NodeDiskUsage {
+        is_local: false,
         images: images.list().len(),
         image_bytes: images.layer_bytes().saturating_sub(images.cached_bytes()),
-        reclaimable_bytes: images.exclusive_bytes(&gc::unused(context).await?),
+        reclaimable_bytes: images.exclusive_bytes(unused),
         build_cache_bytes: context
             .builder
             .cache_usage()

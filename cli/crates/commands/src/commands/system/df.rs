@@ -125,7 +125,18 @@ impl Args {
             output::result(details(&usage));
             return Ok(ExitCode::SUCCESS);
         }
-        let rows = summary_rows(&usage);
+        let nodes: Vec<NodeResult<NodeDiskUsage>> = match &client {
+            Some(client) => client
+                .get_optional("/x/images/usage")
+                .await?
+                .unwrap_or_default(),
+            None => Vec::new(),
+        };
+        let mut rows = summary_rows(&usage);
+        // Docker's figure is an estimate, which knows neither services nor the build cache.
+        if let Some(local) = (nodes.iter().flat_map(|it| &it.value)).find(|it| it.is_local) {
+            rows[0].reclaimable = local.reclaimable_bytes;
+        }
         let object = |row: &SummaryRow| {
             sorted_json::to_value(&SummaryFields {
                 kind: row.name,
@@ -136,13 +147,6 @@ impl Args {
             })
         };
         let objects = || rows.iter().map(object).collect::<Vec<Value>>();
-        let nodes: Vec<_> = match &client {
-            Some(client) => client
-                .get_optional("/x/images/usage")
-                .await?
-                .unwrap_or_default(),
-            None => Vec::new(),
-        };
         output::result(
             self.format
                 .text(objects, || summary(&rows) + &by_node(&nodes))?,

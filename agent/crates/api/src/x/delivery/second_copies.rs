@@ -1,0 +1,103 @@
+//! Keeps a second copy of each builder's own images on one other manager, whether they are deployed or not.
+//!
+//! ```text
+//! the owner lists it ───────────► pull it, and give it the owner's names
+//! the owner no longer lists it ─► remove it, unless a service needs it
+//! the owner does not answer ────► keep it: it may be the last copy
+//! ```
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use scheduler::state::State;
+use wharfie_compose::settings::ImageGcSettings;
+use wharfie_image::{ImageId, OwnImage};
+use wharfie_model::id::NodeId;
+use wharfie_model::node::{NodeStatus, Role};
+
+use super::gc;
+use crate::Context;
+use crate::error::{EngineError, bad_request};
+
+const INTERVAL: Duration = Duration::from_secs(20);
+/// Most builds are soon deployed, or replaced by the next one.
+const MIN_AGE: Duration = Duration::from_secs(60);
+
+/// Runs for the lifetime of the node, and acts while it is a manager of a cluster.
+pub async fn keep_second_copies(context: Arc<Context>, settings: ImageGcSettings) {
+    let is_cluster = |state: &Arc<State>| state.nodes.len() > 1;
+    while context.watch().wait_for(is_cluster).await.is_ok() {
+        tokio::time::sleep(INTERVAL).await;
+        let (state, copies) = (context.state(), context.images.second_copies());
+        for node in state.nodes.values() {
+            let is_keeper = node.is_builder() && keeper(&state, &node.id) == Some(&context.node);
+            if (is_keeper || copies.values().any(|owner| *owner == node.id))
+                && let Err(error) = follow(&context, settings, &node.id, is_keeper).await
+            {
+                let node = node.name();
+                tracing::warn!(%error, node, "cannot update the second copies of a node's images");
+            }
+        }
+    }
+}
+
+/// Returns the ready manager that follows a node, in the order of their IDs.
+fn keeper<'a>(state: &'a State, owner: &NodeId) -> Option<&'a NodeId> {
+    let others = state.nodes.values().filter(|node| {
+        node.role == Role::Manager && node.status == NodeStatus::Ready && node.id != *owner
+    });
+    let ids = others.map(|node| &node.id);
+    ids.min_by_key(|id| (*id < owner, *id))
+}
+
+async fn follow(
+    context: &Context,
+    settings: ImageGcSettings,
+    owner: &NodeId,
+    is_keeper: bool,
+) -> Result<(), EngineError> {
+    let Some(images) = context.puller.peer_images().own_images_of(owner).await else {
+        return Ok(());
+    };
+    // The owner has just confirmed its images, so a full disk need not keep them.
+    let is_short = gc::bytes_above(context, settings.high_threshold)? > 0;
+    let wanted = Vec::from_iter(images.iter().filter(|_| !is_short));
+    let mut copies = context.images.second_copies();
+    copies.retain(|id, of| of == owner && wanted.iter().all(|image| image.id != *id));
+    let mut result = Ok(());
+    for image in wanted {
+        let is_due = is_keeper
+            && image.age >= MIN_AGE.as_secs()
+            && image.size <= gc::bytes_below(context, settings.low_threshold)?;
+        if is_due || is_keeper && context.images.contains(&image.id) {
+            result = result.and(copy(context, image, owner).await);
+        }
+    }
+    release(context, copies.into_keys().collect()).await?;
+    result
+}
+
+async fn copy(context: &Context, image: &OwnImage, owner: &NodeId) -> Result<(), EngineError> {
+    let platform =
+        (image.platform.parse()).map_err(|_| bad_request("invalid platform".to_owned()))?;
+    let (id, peer_images) = (image.id.to_string(), context.puller.peer_images());
+    let pulled = peer_images.pull_unnamed(&id, &platform).await;
+    pulled.map_err(|error| EngineError::Unavailable(error.to_string()))?;
+    Ok(context.images.keep_second_copy(image, owner).await?)
+}
+
+async fn release(context: &Context, copies: BTreeSet<ImageId>) -> Result<(), EngineError> {
+    if copies.is_empty() {
+        return Ok(());
+    }
+    for id in &copies {
+        context.images.release_second_copy(*id).await?;
+    }
+    for image in gc::unused(context).await? {
+        if copies.contains(&image.id) {
+            gc::remove(context, image.id).await?;
+        }
+    }
+    Ok(())
+}
