@@ -225,6 +225,10 @@ fn a_worker_builds_with_other_nodes_only_if_it_is_a_builder() {
 #[test]
 fn an_image_that_was_never_deployed_survives_its_manager() {
     let mut cluster = Cluster::without_images(3, 0);
+    for host in [1, 2].map(|index| cluster.host(index)) {
+        host.import("busybox", "own.invalid/app:1", &[]);
+    }
+    std::thread::sleep(secs(1));
     let host = cluster.host(0);
     host.import("busybox", "busybox:1.35", &[]);
     build(host, 1, "one");
@@ -238,7 +242,7 @@ fn an_image_that_was_never_deployed_survives_its_manager() {
         (1..3).filter(has_copy).count()
     };
     cluster.within(secs(180), "one other manager has copies", || {
-        let counts = ["own.invalid/app:1", "gone:1"].map(|name| copies(&cluster, name));
+        let counts = ["busybox:1.35", "gone:1"].map(|name| copies(&cluster, name));
         (counts == [1, 1])
             .then_some(())
             .ok_or(format!("{counts:?}"))
@@ -256,6 +260,12 @@ fn an_image_that_was_never_deployed_survives_its_manager() {
         let nodes = host.wharfie("node ls").stdout;
         nodes.contains("Down").then_some(()).ok_or(nodes)
     });
+    // The copy has no name, because both managers have their own image under it.
+    for index in [1, 2] {
+        cluster.host(index).wharfie("image prune -f").succeeds();
+    }
+    (host.compose("app", &file, "plan").succeeds()).says("there is a later one");
+    host.wharfie("image rm own.invalid/app:1").succeeds();
     (host.compose("app", &file, "up -d").succeeds()).says("node0 did not respond");
     assert_eq!(version(host), "one");
     host.wharfie("-p app down").succeeds();
@@ -334,6 +344,33 @@ fn a_deployment_leaves_a_users_image_its_name() {
     other.compose("app", FILE, "up -d").succeeds();
     assert_eq!(version(other), "one", "the stack's image is newer");
     other.wharfie("-p app down").succeeds();
+}
+
+#[test]
+fn a_later_build_is_deployed_or_named() {
+    let cluster = Cluster::of(2, 0);
+    let hosts = [cluster.host(0), cluster.host(1)];
+    let build_on = |index: usize, version: &str| {
+        // Builds and deployments are compared by their second.
+        std::thread::sleep(secs(1));
+        build(hosts[index], 1, version);
+        std::thread::sleep(secs(1));
+    };
+    let up_on = |index: usize, expected: &str| {
+        let ran = hosts[index].compose("app", FILE, "up -d").succeeds();
+        assert_eq!(version(hosts[index]), expected);
+        ran
+    };
+    build_on(0, "one");
+    build_on(1, "two");
+    up_on(0, "one").says("a later one on node1");
+    up_on(1, "one").says("keeps an earlier build");
+    build_on(1, "three");
+    up_on(1, "three").never_says("later");
+    // The first manager's own image no longer counts.
+    build_on(1, "four");
+    up_on(0, "four").never_says("later");
+    hosts[0].wharfie("-p app down").succeeds();
 }
 
 #[test]

@@ -145,7 +145,7 @@ fn a_version_that_crashes_in_its_first_second_gets_no_request() {
     eventually("the first version serves", request);
     std::thread::scope(|scope| {
         // It would answer 404.
-        let update = scope.spawn(|| up("httpd -h /bin; sleep 0.5; exit 1").fails_with(1));
+        let update = scope.spawn(|| up("httpd -h /tmp; sleep 0.5; exit 1").fails_with(1));
         while !update.is_finished() {
             request().unwrap();
         }

@@ -435,9 +435,9 @@ impl Builder {
                     .iter()
                     .max_by_key(|image| platform.suitability(&image.config.platform))
             });
-        // A copy that a deployment has left here may be older than another node's build.
+        // An image that no registry has may be older than another node's build.
         let may_be_elsewhere = (known.as_ref()).map_or(policy == PullPolicy::Missing, |image| {
-            self.images.is_cached(&image.id)
+            image.digests.is_empty()
         });
         let (known, doubt) = if built.is_none() && may_be_elsewhere {
             let peer_images = self.puller.peer_images();
@@ -446,7 +446,8 @@ impl Builder {
                 let reason = error.to_string();
                 failed(ImageError::Interrupted { reason })
             })?;
-            let image = pulled.image.filter(|image| suits(image)).or(known);
+            let own = known.clone().filter(|it| !self.images.is_cached(&it.id));
+            let image = own.or(pulled.image.filter(|it| suits(it))).or(known);
             (image, pulled.warning)
         } else {
             (known, None)

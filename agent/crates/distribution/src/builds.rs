@@ -3,6 +3,7 @@
 //! Only *builders* take part: the managers, and the workers with the label `wharfie.builder=true`. Any other
 //! worker must not read the images of other services, and must not offer one that would replace them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,23 +14,23 @@ use tokio::time::timeout;
 use wharfie_cluster::peer::{self, Caller, PeerAddress};
 use wharfie_image::{Image, ImageError, OwnImage, Platform, Progress};
 use wharfie_model::id::NodeId;
-use wharfie_model::image::ImagePin;
+use wharfie_model::image::{ImagePin, ResolvedImage};
 use wharfie_model::node::{BUILDER_LABEL, Role};
 use wharfie_sys::body::Body;
 
-use crate::locate::{ResolveRequest, address_of, latest, not_a_manager};
+use crate::locate::{RESOLVE_TIMEOUT, ResolveRequest, address_of, latest, not_a_manager};
 use crate::{LocalImage, PeerImageError, PeerImages};
 
 pub(crate) const BUILT_PATH: &str = "/peer/images/built";
 pub(crate) const OWN_PATH: &str = "/peer/images/own";
-/// Longer than a manager waits for the other builders.
-const MANAGER_TIMEOUT: Duration = Duration::from_secs(5);
+/// A builder that hangs must not hold up a node that has its own image.
+const WARNING_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The image that a name stands for among the builders.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Lookup<T> {
     pub image: Option<T>,
-    /// Explains why there may be a later image.
+    /// Explains why there is a later image, or may be one.
     pub warning: Option<String>,
 }
 
@@ -39,31 +40,70 @@ struct Answers {
     images: Vec<(LocalImage, NodeId)>,
     /// The names of the builders that have not answered.
     silent: Vec<String>,
+    /// The names of those that have.
+    names: BTreeMap<NodeId, String>,
 }
 
 impl PeerImages {
-    /// Resolves a name on this node. Unless a user or a registry has provided that image, a later build
-    /// or load on another builder takes precedence: a copy may be outdated.
-    pub async fn resolve_with_builds(&self, name: &str) -> Lookup<LocalImage> {
+    /// Resolves a name to the image that a user or a registry has put on this node, or else to the latest
+    /// one on any builder. A user's image does not count if the name has been `deployed` with another since.
+    pub async fn resolve_with_builds(
+        &self,
+        name: &str,
+        deployed: Option<&ResolvedImage>,
+    ) -> Lookup<LocalImage> {
         let local = self.resolve_locally(name);
-        let is_final = |it: &LocalImage| it.pin.digest.is_some() || self.is_named_by_user(name);
-        if !self.is_in_cluster() || local.as_ref().is_some_and(is_final) {
+        if !self.is_in_cluster() || local.as_ref().is_some_and(|it| it.pin.digest.is_some()) {
             let (image, warning) = (local, None);
             return Lookup { image, warning };
         }
-        let (others, doubt) = match self.ask_builders(name).await {
-            Ok(Answers { images, silent }) if silent.is_empty() => (images, None),
-            Ok(Answers { images, silent }) => (
-                images,
-                Some(format!("{} did not respond", silent.join(", "))),
-            ),
-            Err(reason) => (Vec::new(), Some(reason)),
-        };
-        let local = local.map(|image| (image, self.membership.node().clone()));
-        Lookup {
-            image: choose(local, others, doubt.is_none()),
-            warning: doubt.map(|it| format!("another node may have a later build of {name}: {it}")),
+        let is_superseded =
+            |it: &LocalImage| deployed.is_some_and(|deployed| it.is_superseded_by(deployed));
+        if let Some(own) = &local
+            && self.is_named_by_user(name)
+            && !is_superseded(own)
+        {
+            let warning = self.warn_of_later_build(name, own).await;
+            return Lookup {
+                image: local,
+                warning,
+            };
         }
+        let (answers, doubt) = match self.ask_builders(name, RESOLVE_TIMEOUT).await {
+            Ok(answers) if answers.silent.is_empty() => (answers, None),
+            Ok(answers) => {
+                let doubt = format!("{} did not respond", answers.silent.join(", "));
+                (answers, Some(doubt))
+            }
+            Err(reason) => (Answers::default(), Some(reason)),
+        };
+        let mut all = answers.images.iter().map(|(image, _)| image).chain(&local);
+        let running = all.find(|it| !it.is_cached && deployed.is_some_and(|of| of.pin == it.pin));
+        let running = running.cloned();
+        let local = local.map(|image| (image, self.membership.node().clone()));
+        let image = choose(local, answers.images, doubt.is_none());
+        let is_passed_over = (image.as_ref().zip(running))
+            .is_some_and(|(image, running)| is_superseded(image) && image.is_later_than(&running));
+        let warning = if is_passed_over {
+            Some(format!(
+                "the stack keeps an earlier build of {name}, because it was deployed after the latest one was made: build or tag the latest one again to deploy it"
+            ))
+        } else {
+            doubt.map(|it| format!("another node may have a later build of {name}: {it}"))
+        };
+        Lookup { image, warning }
+    }
+
+    async fn warn_of_later_build(&self, name: &str, own: &LocalImage) -> Option<String> {
+        let answers = self.ask_builders(name, WARNING_TIMEOUT).await;
+        let Answers {
+            mut images, names, ..
+        } = answers.ok()?;
+        images.retain(|(image, _)| !image.is_cached && image.is_later_than(own));
+        let node = names.get(&latest(images)?.1)?;
+        Some(format!(
+            "using this node's image {name}, although there is a later one on {node}: run `wharfie image rm {name}` here to use that"
+        ))
     }
 
     /// Pulls the image that [`Self::resolve_with_builds`] finds, unless it is from a registry. The copy gets
@@ -77,7 +117,7 @@ impl PeerImages {
         name: &str,
         platform: &Platform,
     ) -> Result<Lookup<Arc<Image>>, PeerImageError> {
-        let Lookup { image, warning } = self.resolve_with_builds(name).await;
+        let Lookup { image, warning } = self.resolve_with_builds(name, None).await;
         let image = match image.filter(|it| it.pin.digest.is_none()) {
             Some(image) => match self.pull_unnamed(&image.pin.id, platform).await {
                 Err(PeerImageError::Image(ImageError::Platform { .. })) => None,
@@ -119,14 +159,15 @@ impl PeerImages {
         image.is_ok_and(|image| !self.images.is_cached(&image.id))
     }
 
-    async fn ask_builders(&self, name: &str) -> Result<Answers, String> {
+    async fn ask_builders(&self, name: &str, limit: Duration) -> Result<Answers, String> {
         if self.membership.role() == Some(Role::Manager) {
-            return Ok(self.ask_other_builders(name).await);
+            return Ok(self.gather_answers(name, limit).await);
         }
         let request = ResolveRequest {
             name: name.to_owned(),
         };
-        match timeout(MANAGER_TIMEOUT, self.ask_managers(BUILT_PATH, &request)).await {
+        // The manager may wait for the other builders.
+        match timeout(2 * limit, self.ask_managers(BUILT_PATH, &request)).await {
             Ok(Ok(Some(answers))) => Ok(answers),
             Ok(Ok(None)) => Err(format!(
                 "this worker may not use the images of other nodes; to allow it, run `wharfie node update --label-add {BUILDER_LABEL}=true {}` on a manager",
@@ -136,15 +177,15 @@ impl PeerImages {
         }
     }
 
-    /// Runs on a manager.
-    async fn ask_other_builders(&self, name: &str) -> Answers {
+    /// Runs on a manager, which answers too.
+    async fn gather_answers(&self, name: &str, limit: Duration) -> Answers {
         let own = self.membership.node();
         let state = self.states.get().map(|states| states.borrow().clone());
         // A new manager's state is empty until it has received the log.
         let builders: Vec<(NodeId, String, Option<PeerAddress>)> =
             match state.filter(|state| state.nodes.contains_key(own)) {
                 Some(state) => (state.nodes.values())
-                    .filter(|node| node.is_builder() && node.id != *own)
+                    .filter(|node| node.is_builder())
                     .map(|node| (node.id.clone(), node.name().to_owned(), address_of(node)))
                     .collect(),
                 None => (self.membership.managers().into_iter())
@@ -152,11 +193,16 @@ impl PeerImages {
                     .collect(),
             };
         let addresses = builders.iter().filter_map(|(_, _, it)| it.clone());
-        let mut found = self.ask_for_name(addresses.collect(), name).await;
+        let others = addresses.filter(|it| it.node != *own).collect();
+        let mut found = self.ask_for_name(others, name, limit).await;
+        found.insert(own.clone(), self.latest_here(name));
         let mut answers = Answers::default();
         for (id, node_name, _) in builders {
             match found.remove(&id) {
-                Some(image) => answers.images.extend(image.map(|image| (image, id))),
+                Some(image) => {
+                    answers.names.insert(id.clone(), node_name);
+                    answers.images.extend(image.map(|image| (image, id)));
+                }
                 None => answers.silent.push(node_name),
             }
         }
@@ -197,9 +243,7 @@ pub(crate) async fn serve_built(
     if !(state.nodes.get(&caller.node)).is_some_and(|node| node.is_builder()) {
         return peer::answer(&None::<Answers>);
     }
-    let mut answers = peer_images.ask_other_builders(&name).await;
-    let own = peer_images.resolve_locally(&name);
-    (answers.images).extend(own.map(|image| (image, peer_images.membership.node().clone())));
+    let answers = peer_images.gather_answers(&name, RESOLVE_TIMEOUT).await;
     peer::answer(&Some(answers))
 }
 

@@ -72,9 +72,10 @@ use thiserror::Error;
 use tokio::sync::{Semaphore, watch};
 use wharfie_cluster::Membership;
 use wharfie_cluster::peer::{Caller, Handler, RequiredRole, Router};
-use wharfie_image::{Image, ImageError, Images, Reference};
-use wharfie_model::image::{ImagePin, registry_of};
+use wharfie_image::{Digest, Image, ImageError, Images, Reference};
+use wharfie_model::image::{ImagePin, ResolvedImage, registry_of};
 use wharfie_sys::body::Body;
+use wharfie_sys::time_format::unix_seconds;
 
 pub use self::builds::Lookup;
 use self::locate::PullGrant;
@@ -127,12 +128,24 @@ pub struct LocalImage {
     /// Exposed ports, such as `80/tcp`.
     #[serde(default)]
     pub exposed_ports: BTreeSet<String>,
+    /// A digest of the layers and the settings. Unlike the ID, it is the same for two imports of one archive.
+    #[serde(default)]
+    pub content: String,
 }
 
 impl LocalImage {
     /// Returns whether this is a deployment's copy of an image that no registry has.
     pub fn is_deployed_copy(&self) -> bool {
         self.is_cached && self.pin.digest.is_none()
+    }
+
+    /// Returns whether its name has been deployed with another image since this one got it.
+    fn is_superseded_by(&self, deployed: &ResolvedImage) -> bool {
+        !deployed.pin.is_same(&self.pin) && self.updated < unix_seconds(deployed.since)
+    }
+
+    fn is_later_than(&self, other: &Self) -> bool {
+        self.updated > other.updated && self.content != other.content
     }
 }
 
@@ -224,15 +237,35 @@ impl PeerImages {
 
     /// Resolves a name to an image of this node.
     pub fn resolve_locally(&self, name: &str) -> Option<LocalImage> {
-        let image = self.images.resolve(name).ok()?;
-        Some(LocalImage {
-            pin: pin_of(&image, name),
+        Some(self.describe(&*self.images.resolve(name).ok()?, name))
+    }
+
+    /// Returns the latest image that this node has for a name. It may be a second copy that could not take
+    /// the name from a user's image.
+    fn latest_here(&self, name: &str) -> Option<LocalImage> {
+        let named = self.resolve_locally(name);
+        if named.as_ref().is_some_and(|it| it.pin.digest.is_some()) {
+            return named;
+        }
+        let copy = (name.parse().ok()).and_then(|name| self.images.second_copy_named(&name));
+        let all = copy
+            .map(|it| self.describe(&it, name))
+            .into_iter()
+            .chain(named);
+        all.max_by_key(|it| it.updated)
+    }
+
+    fn describe(&self, image: &Image, name: &str) -> LocalImage {
+        let content = format!("{:?}", (&image.config.diff_ids, &image.config.defaults));
+        LocalImage {
+            content: Digest::of(content.as_bytes()).to_string(),
+            pin: pin_of(image, name),
             updated: image.updated,
             pushed: self.images.pushed_at(name),
             is_cached: self.images.is_cached(&image.id)
                 && !self.images.second_copies().contains_key(&image.id),
             exposed_ports: image.config.defaults.exposed_ports.clone(),
-        })
+        }
     }
 }
 

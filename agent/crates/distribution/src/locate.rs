@@ -40,7 +40,7 @@ const MAX_PROVIDERS: usize = 64;
 const REPLICATION_LAG_TIMEOUT: Duration = Duration::from_secs(2);
 const GRANT_TTL: Duration = Duration::from_secs(60);
 /// Timeout for resolving a name. Slower nodes are skipped.
-const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_CONCURRENT_RESOLVES: usize = 64;
 
 #[derive(Serialize, Deserialize)]
@@ -241,17 +241,21 @@ impl PeerImages {
     }
 
     async fn resolve_on(&self, nodes: Vec<PeerAddress>, name: &str) -> Vec<(LocalImage, NodeId)> {
-        let answers = self.ask_for_name(nodes, name).await.into_iter();
+        let answers = self
+            .ask_for_name(nodes, name, RESOLVE_TIMEOUT)
+            .await
+            .into_iter();
         answers
             .filter_map(|(node, image)| Some((image?, node)))
             .collect()
     }
 
-    /// Returns what each node that answers in time has under a name.
+    /// Returns what each node that answers within `limit` has under a name.
     pub(super) async fn ask_for_name(
         &self,
         nodes: Vec<PeerAddress>,
         name: &str,
+        limit: Duration,
     ) -> BTreeMap<NodeId, Option<LocalImage>> {
         let request = &ResolveRequest {
             name: name.to_owned(),
@@ -265,7 +269,7 @@ impl PeerImages {
         let answers = stream::iter(nodes)
             .map(resolve)
             .buffer_unordered(MAX_CONCURRENT_RESOLVES)
-            .take_until(sleep(RESOLVE_TIMEOUT))
+            .take_until(sleep(limit))
             .filter_map(ready);
         answers.collect().await
     }
@@ -379,7 +383,7 @@ pub(super) async fn serve_name(
 }
 
 async fn resolve_with_proof(peer_images: &PeerImages, name: &str) -> Option<ResolveResponse> {
-    let image = peer_images.resolve_locally(name)?;
+    let image = peer_images.latest_here(name)?;
     let id: ImageId = image.pin.id.parse().ok()?;
     let proof = peer_images.images.digest_proof(&id).await;
     Some(ResolveResponse { image, proof })

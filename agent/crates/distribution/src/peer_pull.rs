@@ -76,12 +76,12 @@ impl PeerImages {
         let id: ImageId = pin.id.parse().map_err(|_| not_found())?;
         let busy_deadline = Instant::now() + BUSY_TIMEOUT;
         let is_new = !self.images.contains(&id);
-        let mut attempt = 1;
+        let (mut attempt, mut last_error) = (1, None);
         loop {
             let providers = self.providers(&pin.id).await?;
             let sources = self.find_sources(providers.clone(), &id).await;
             if sources.nodes.is_empty() {
-                return Err(match sources.error {
+                return Err(match sources.error.or(last_error) {
                     None => not_found(),
                     Some(reason) => failed(name, reason),
                 });
@@ -113,7 +113,7 @@ impl PeerImages {
                 }
                 Err(ImageError::PeerPull(error)) => {
                     tracing::debug!(image = %name, %error, "cannot pull from these nodes, looking for others");
-                    attempt += 1;
+                    (attempt, last_error) = (attempt + 1, Some(error.to_string()));
                     tokio::time::sleep(RETRY_BACKOFF).await;
                 }
                 Err(error) => return Err(error.into()),

@@ -87,8 +87,8 @@ fn is_cached(metadata: &MetadataStore, id: &ImageId) -> bool {
 
 fn is_collectable(metadata: &MetadataStore, id: &ImageId) -> bool {
     // A second copy may be the last one.
-    let is_spare = (metadata.images.get(id)).is_some_and(|it| it.is_cached && it.owner.is_none());
-    (is_spare || !metadata.names.values().any(|named| named == id))
+    (metadata.images.get(id)).is_none_or(|it| it.second_copy.is_none())
+        && (is_cached(metadata, id) || !metadata.names.values().any(|named| named == id))
         && !metadata
             .indexes
             .values()

@@ -138,6 +138,7 @@ pub mod internal {
     pub use crate::manifest::{Document, IndexEntry, Manifest, select};
 }
 
+pub use metadata::SecondCopy;
 pub use second_copy::OwnImage;
 
 use layer::LayerLimits;
@@ -453,7 +454,7 @@ impl Images {
         self.update(move |metadata| match metadata.images.get_mut(&id) {
             Some(image) => {
                 image.updated = pull::now();
-                (image.is_cached, image.owner) = (false, None);
+                (image.is_cached, image.second_copy) = (false, None);
                 match source.name.and_then(|source| metadata.indexes.get(&source)) {
                     Some(index) => metadata.set_index(name, id, index.clone()),
                     None => metadata.set_name(name, id),

@@ -65,9 +65,16 @@ pub(crate) struct ImageRecord {
     /// Whether the node has pulled it on its own, and no user has pulled, loaded or tagged it since.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_cached: bool,
-    /// The node whose image this one is the [second copy](crate::second_copy) of.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) owner: Option<NodeId>,
+    pub(crate) second_copy: Option<SecondCopy>,
+}
+
+/// Marks an image that this node keeps in case another node is lost.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct SecondCopy {
+    pub owner: NodeId,
+    /// Its names on that node. Here, some of them may belong to other images.
+    pub tags: Vec<Reference>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -336,7 +336,7 @@ impl Images {
         self.update(move |metadata| {
             if let Some(record) = metadata.images.get_mut(&id) {
                 record.updated = now();
-                (record.is_cached, record.owner) = (false, None);
+                (record.is_cached, record.second_copy) = (false, None);
             }
             Ok(())
         })
@@ -384,7 +384,7 @@ impl Images {
             diff_ids,
             updated: now(),
             is_cached: false,
-            owner: None,
+            second_copy: None,
         };
         self.update(move |metadata| {
             metadata.layers.extend(known);

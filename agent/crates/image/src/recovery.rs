@@ -49,7 +49,7 @@ pub(super) fn rebuild(
             diff_ids: config.diff_ids,
             updated: modified(&store.blob_path(digest)),
             is_cached: false,
-            owner: None,
+            second_copy: None,
         };
         metadata.images.insert(manifest.config.digest, record);
     }

@@ -285,6 +285,8 @@ fn image_candidates(
         .flat_map(|spec| spec.container.pins())
         .map(|pin| pin.id.as_str())
         .collect();
+    // A second copy only looks dangling if an image of this node has its name.
+    let second_copies = context.images.second_copies();
     let candidates: BTreeSet<ImageId> = context
         .images
         .list()
@@ -293,6 +295,7 @@ fn image_candidates(
             filters.match_labels(&image.config.defaults.labels)
                 && img::created_at(image) <= until
                 && !current.contains(image.id.to_string().as_str())
+                && (include_tagged || !second_copies.contains_key(&image.id))
                 && !way_back.contains(image.id.to_string().as_str())
         })
         .map(|image| image.id)

@@ -14,8 +14,8 @@
 //! push takes precedence, whichever manager received it, and the `always` and `every_…` policies
 //! behave like `missing`.
 //!
-//! An image that no registry has may be rebuilt on any builder. Unless a user has named it on this one,
-//! the latest build on the others counts as the local image.
+//! An image that no registry has may be rebuilt on any builder. Unless a user has named it on this one
+//! and the stack has had no other image since, the latest build on the others counts as the local image.
 //!
 //! Otherwise, a deployment without changes makes no requests unless the policy requires it. On another
 //! manager, the name may still refer to a stale image. The stack therefore records its image for
@@ -289,7 +289,9 @@ pub(super) async fn resolve(
     }
     let mut local = peer_images.resolve_locally(&spec.image);
     if (resolution.known.as_ref()).is_none_or(|it| it.pin.digest.is_none()) {
-        let Lookup { image, warning } = peer_images.resolve_with_builds(&spec.image).await;
+        let Lookup { image, warning } = peer_images
+            .resolve_with_builds(&spec.image, resolution.known.as_ref())
+            .await;
         let pin =
             (image.as_ref().map(|it| &it.pin)).or(resolution.known.as_ref().map(|it| &it.pin));
         warnings.extend(warning.filter(|_| pin.is_some_and(|pin| pin.digest.is_none())));

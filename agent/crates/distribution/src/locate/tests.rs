@@ -137,6 +137,7 @@ fn the_latest_image_wins_regardless_of_response_order() {
                 pushed: None,
                 is_cached: false,
                 exposed_ports: Default::default(),
+                content: String::new(),
             },
             NodeId::new(node),
         )

@@ -25,7 +25,7 @@ fn metadata(shorthand: &str) -> MetadataStore {
             diff_ids,
             updated: 0,
             is_cached: false,
-            owner: None,
+            second_copy: None,
         };
         let names = names
             .split_whitespace()

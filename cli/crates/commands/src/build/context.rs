@@ -127,14 +127,15 @@ async fn send_directory(
     let with_content = files.iter().filter(|(_, entry)| entry.hard_link.is_none());
     let bytes: u64 = with_content.map(|(_, entry)| entry.size).sum();
     let file_count = (files.iter().filter(|(_, entry)| !entry.is_directory())).count();
+    let has_bases = (missing.bases.as_ref()).is_some_and(|bases| !bases.files.is_empty());
     if file_count > 0 {
+        let how = if has_bases { " (as a delta)" } else { "" };
         output::note(format!(
-            "transferring context: {}, {}",
+            "transferring context: {}, {}{how}",
             plural(file_count, "file"),
             output::decimal_size(bytes)
         ));
     }
-    let has_bases = (missing.bases.as_ref()).is_some_and(|bases| !bases.files.is_empty());
     match upload(client, &missing.id, directory, files.clone(), missing.bases).await {
         Err(_) if has_bases => {
             output::note("warning: the transfer of a delta has failed; sending whole files");

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use scheduler::state::State;
 use wharfie_compose::settings::ImageGcSettings;
-use wharfie_image::{ImageId, OwnImage};
+use wharfie_image::{ImageId, OwnImage, SecondCopy};
 use wharfie_model::id::NodeId;
 use wharfie_model::node::{NodeStatus, Role};
 
@@ -32,7 +32,7 @@ pub async fn keep_second_copies(context: Arc<Context>, settings: ImageGcSettings
         let (state, copies) = (context.state(), context.images.second_copies());
         for node in state.nodes.values() {
             let is_keeper = node.is_builder() && keeper(&state, &node.id) == Some(&context.node);
-            if (is_keeper || copies.values().any(|owner| *owner == node.id))
+            if (is_keeper || copies.values().any(|copy| copy.owner == node.id))
                 && let Err(error) = follow(&context, settings, &node.id, is_keeper).await
             {
                 let node = node.name();
@@ -63,10 +63,8 @@ async fn follow(
     // The owner has just confirmed its images, so a full disk need not keep them.
     let is_short = gc::bytes_above(context, settings.high_threshold)? > 0;
     let wanted = Vec::from_iter(images.iter().filter(|_| !is_short));
-    let mut copies = context.images.second_copies();
-    copies.retain(|id, of| of == owner && wanted.iter().all(|image| image.id != *id));
     let mut result = Ok(());
-    for image in wanted {
+    for image in &wanted {
         let is_due = is_keeper
             && image.age >= MIN_AGE.as_secs()
             && image.size <= gc::bytes_below(context, settings.low_threshold)?;
@@ -74,6 +72,15 @@ async fn follow(
             result = result.and(copy(context, image, owner).await);
         }
     }
+    // The copy of an earlier build stays until its successor has arrived.
+    let is_needed = |id: &ImageId, copy: &SecondCopy| {
+        wanted.iter().any(|image| {
+            let is_successor = image.tags.iter().any(|tag| copy.tags.contains(tag));
+            image.id == *id || is_keeper && is_successor && !context.images.contains(&image.id)
+        })
+    };
+    let mut copies = context.images.second_copies();
+    copies.retain(|id, copy| copy.owner == *owner && !is_needed(id, copy));
     release(context, copies.into_keys().collect()).await?;
     result
 }
