@@ -52,12 +52,10 @@ impl<'a> Swarm<'a> {
             self.docker(&format!("service update -q --image {image} web"));
             return;
         }
-        // The client would otherwise watch the finished service for five more seconds.
-        let create = format!(
-            "service create -q --name web --init --replicas {} --health-interval 1s \
-             --update-order start-first --update-monitor 1ms --health-cmd",
-            self.daemons.len()
-        );
+        // The client would otherwise watch the finished service for five more seconds. Replicas
+        // could gather on one node in an update, and the others would receive nothing.
+        let create = "service create -q --name web --init --mode global --health-interval 1s \
+                      --update-order start-first --update-monitor 1ms --health-cmd";
         let mut create = Vec::from_iter(create.split_whitespace());
         create.extend(["wget -qO- 127.0.0.1/hostname", &image]);
         create.extend(["httpd", "-f", "-h", "/etc"]);
