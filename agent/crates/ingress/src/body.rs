@@ -3,6 +3,7 @@
 //! | event | the body |
 //! |---|---|
 //! | a container refuses the connection | goes to the next container: none of the body has been read |
+//! | a request is repeated | is sent again if it is no longer than [`MAX_RECORDED_BYTES`] |
 //! | the response is complete before the client has sent everything | is drained and discarded for [`MAX_LINGER`] |
 //! | the client stalls, or breaks the framing | fails, and records that the client is at fault |
 //!
@@ -18,11 +19,15 @@ use bytes::Bytes;
 use http::{Request, Version};
 use http_body_util::BodyExt as _;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Sleep, sleep, timeout};
 use wharfie_sys::tasks;
 
 const MAX_LINGER: Duration = Duration::from_secs(30);
+/// The longest body that can be sent twice.
+const MAX_RECORDED_BYTES: usize = 64 << 10;
+
+type ClientFrame = Option<Result<Frame<Bytes>, hyper::Error>>;
 
 /// The reason why a client's body cannot be read.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
@@ -33,30 +38,50 @@ pub(super) enum BodyError {
     TimedOut,
 }
 
-/// A request body that can be reused by the next attempt as long as no attempt has read from it.
-/// The default is no body.
+/// A request body that the next attempt can reuse as long as no attempt has read from it, or all
+/// that was read is recorded. The default is no body.
 #[derive(Default)]
 pub(super) struct SharedBody {
     /// `None` for a request without a body.
-    unread: Option<Arc<Unread>>,
-    /// Set by the first read.
+    shared: Option<Arc<Shared>>,
+    /// Set by the first read that is not recorded.
     taken: Option<Incoming>,
+    /// The number of the attempt that reads this copy.
+    attempt: u32,
+    /// Recorded bytes of earlier attempts that this one has not sent yet.
+    replay: Bytes,
     /// Timer that runs while the container waits for the client.
     pause: Option<Pin<Box<Sleep>>>,
 }
 
-struct Unread {
-    body: Mutex<Option<Incoming>>,
+struct Shared {
+    source: Mutex<Source>,
     /// Whether this is HTTP/2, where the end of a response tells the client to stop sending.
     is_http2: bool,
     max_pause: Option<Duration>,
     error: OnceLock<BodyError>,
 }
 
-impl Unread {
-    fn take(&self) -> Option<Incoming> {
-        let mut body = self.body.lock();
-        body.take()
+#[derive(Default)]
+struct Source {
+    /// `None` once an attempt has taken it.
+    body: Option<Incoming>,
+    /// The number of the only attempt that may read.
+    attempt: u32,
+    is_started: bool,
+    /// Everything that has been read; `None` if that is not known.
+    recording: Option<Vec<u8>>,
+}
+
+impl Source {
+    /// Records a frame, or gives up if the body cannot be repeated.
+    fn record(&mut self, frame: &Frame<Bytes>) {
+        match (&mut self.recording, frame.data_ref()) {
+            (Some(all), Some(data)) if all.len() + data.len() <= MAX_RECORDED_BYTES => {
+                all.extend_from_slice(data);
+            }
+            _ => self.recording = None,
+        }
     }
 }
 
@@ -66,70 +91,131 @@ impl SharedBody {
         let is_http2 = request.version() == Version::HTTP_2;
         request.map(|body| {
             let has_content = !body.is_end_stream();
-            let unread = Unread {
-                body: Mutex::new(Some(body)),
+            let source = Source {
+                body: Some(body),
+                ..Source::default()
+            };
+            let shared = Shared {
+                source: Mutex::new(source),
                 is_http2,
                 max_pause,
                 error: OnceLock::new(),
             };
-            Self {
-                unread: has_content.then(|| Arc::new(unread)),
-                taken: None,
-                pause: None,
-            }
+            Self::sharing(has_content.then(|| Arc::new(shared)))
         })
     }
 
-    /// Returns the same body for another attempt.
-    pub(super) fn again(&self) -> Self {
+    fn sharing(shared: Option<Arc<Shared>>) -> Self {
         Self {
-            unread: self.unread.clone(),
+            shared,
             taken: None,
+            attempt: 0,
+            replay: Bytes::new(),
             pause: None,
+        }
+    }
+
+    /// Returns another handle to the same body.
+    pub(super) fn again(&self) -> Self {
+        Self::sharing(self.shared.clone())
+    }
+
+    /// Returns the body from its beginning. Earlier attempts can no longer read.
+    pub(super) fn next_attempt(&self) -> Self {
+        let mut next = self.again();
+        if let Some(mut source) = self.source() {
+            source.attempt += 1;
+            next.attempt = source.attempt;
+            next.replay = source.recording.clone().unwrap_or_default().into();
+        }
+        next
+    }
+
+    /// Keeps the first [`MAX_RECORDED_BYTES`] for further attempts. Must precede the first attempt.
+    pub(super) fn start_recording(&self) {
+        if let Some(mut source) = self.source() {
+            source.recording = Some(Vec::new());
+        }
+    }
+
+    pub(super) fn stop_recording(&self) {
+        if let Some(mut source) = self.source() {
+            source.recording = None;
         }
     }
 
     /// Returns the client error that an attempt encountered, if any.
     pub(super) fn error(&self) -> Option<BodyError> {
-        self.unread.as_ref()?.error.get().copied()
+        self.shared.as_ref()?.error.get().copied()
+    }
+
+    /// Returns whether the request has no body.
+    pub(super) fn is_empty(&self) -> bool {
+        self.shared.is_none()
+    }
+
+    /// Returns whether there is a body, and no attempt has read from it.
+    pub(super) fn is_unread(&self) -> bool {
+        self.source().is_some_and(|source| !source.is_started)
+    }
+
+    /// Returns whether another attempt would send the whole body.
+    pub(super) fn is_whole(&self) -> bool {
+        (self.source()).is_none_or(|source| !source.is_started || source.recording.is_some())
+    }
+
+    fn source(&self) -> Option<MutexGuard<'_, Source>> {
+        Some(self.shared.as_ref()?.source.lock())
     }
 
     fn fail(&mut self, error: BodyError) -> BodyError {
         // There is nothing to linger for.
         self.taken = None;
-        self.unread
-            .as_ref()
-            .map_or(error, |unread| *unread.error.get_or_init(|| error))
+        let Some(shared) = &self.shared else {
+            return error;
+        };
+        shared.source.lock().body = None;
+        *shared.error.get_or_init(|| error)
     }
 
     /// Returns `Ready` once the client has been silent for too long.
     fn poll_pause(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        let Some(limit) = self.unread.as_ref().and_then(|unread| unread.max_pause) else {
+        let Some(limit) = self.shared.as_ref().and_then(|shared| shared.max_pause) else {
             return Poll::Pending;
         };
         let pause = self.pause.get_or_insert_with(|| Box::pin(sleep(limit)));
         pause.as_mut().poll(context)
     }
 
-    /// Returns whether the request has no body.
-    pub(super) fn is_empty(&self) -> bool {
-        self.unread.is_none()
-    }
-
-    /// Returns whether another attempt would send the whole body.
-    pub(super) fn is_whole(&self) -> bool {
-        self.look(|_| true, self.is_empty())
-    }
-
-    fn look<T>(&self, read: impl Fn(&Incoming) -> T, otherwise: T) -> T {
-        if let Some(body) = &self.taken {
-            return read(body);
+    /// Polls the client's body. Returns `None` if another attempt has it, or it has failed.
+    fn poll_client(&mut self, context: &mut Context<'_>) -> Option<Poll<ClientFrame>> {
+        if self.taken.is_none() {
+            let mut source = self.shared.as_ref()?.source.lock();
+            if source.attempt != self.attempt {
+                return None;
+            }
+            source.is_started = true;
+            if source.recording.is_some() {
+                let frame = Pin::new(source.body.as_mut()?).poll_frame(context);
+                if let Poll::Ready(Some(Ok(frame))) = &frame {
+                    source.record(frame);
+                }
+                return Some(frame);
+            }
+            self.taken = source.body.take();
         }
-        let Some(unread) = &self.unread else {
-            return otherwise;
-        };
-        let body = unread.body.lock();
-        body.as_ref().map_or(otherwise, read)
+        Some(Pin::new(self.taken.as_mut()?).poll_frame(context))
+    }
+
+    /// Looks at the part of the body that no attempt has read.
+    fn look<T>(&self, read: impl Fn(&Incoming) -> T) -> Option<T> {
+        match &self.taken {
+            Some(body) => Some(read(body)),
+            None => {
+                let source = self.source().filter(|it| it.attempt == self.attempt)?;
+                source.body.as_ref().map(read)
+            }
+        }
     }
 }
 
@@ -141,13 +227,17 @@ impl Body for SharedBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-        if self.taken.is_none() {
-            self.taken = self.unread.as_ref().and_then(|unread| unread.take());
+        if self.is_empty() {
+            return Poll::Ready(None);
         }
-        let Some(body) = &mut self.taken else {
-            return Poll::Ready(self.error().map(Err));
+        if !self.replay.is_empty() {
+            return Poll::Ready(Some(Ok(Frame::data(std::mem::take(&mut self.replay)))));
+        }
+        let Some(polled) = self.poll_client(context) else {
+            // The container must not take a part of the body for all of it.
+            return Poll::Ready(Some(Err(self.error().unwrap_or(BodyError::Broken))));
         };
-        let Poll::Ready(frame) = Pin::new(body).poll_frame(context) else {
+        let Poll::Ready(frame) = polled else {
             ready!(self.poll_pause(context));
             return Poll::Ready(Some(Err(self.fail(BodyError::TimedOut))));
         };
@@ -156,11 +246,16 @@ impl Body for SharedBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.error().is_none() && self.look(Body::is_end_stream, true)
+        self.is_empty() || self.replay.is_empty() && self.look(Body::is_end_stream) == Some(true)
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.look(Body::size_hint, SizeHint::with_exact(0))
+        if self.is_empty() {
+            return SizeHint::with_exact(0);
+        }
+        let unread = self.look(Body::size_hint).and_then(|hint| hint.exact());
+        let total = unread.map(|unread| unread.saturating_add(self.replay.len() as u64));
+        total.map_or_else(SizeHint::default, SizeHint::with_exact)
     }
 }
 
@@ -168,11 +263,11 @@ impl Body for SharedBody {
 /// complete.
 impl Drop for SharedBody {
     fn drop(&mut self) {
-        let Some(unread) = self.unread.take().filter(|unread| !unread.is_http2) else {
+        let Some(shared) = self.shared.take().filter(|shared| !shared.is_http2) else {
             return;
         };
         let taken = self.taken.take();
-        let rest = taken.or_else(|| Arc::into_inner(unread)?.take());
+        let rest = taken.or_else(|| Arc::into_inner(shared)?.source.into_inner().body);
         if let Some(mut rest) = rest.filter(|rest| !rest.is_end_stream()) {
             tasks::spawn(timeout(MAX_LINGER, async move {
                 while let Some(Ok(_)) = rest.frame().await {}

@@ -3,16 +3,23 @@
 //! A container may respond and close the connection before it has read the whole request, for
 //! example to reject an upload. No more data can be sent then, but the response is still waiting to
 //! be read. [`ContainerStream`] therefore reports a closed connection only to readers.
+//!
+//! A dead host closes nothing, so its connections fail when the node declares it dead.
 
 use std::io::{self, IoSlice};
-use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
+use wharfie_model::assignment::PeerState;
+
+use super::backend::Backend;
 
 /// Connect timeout, for a container whose host does not respond.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -22,17 +29,26 @@ pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) enum RequestError {
     /// Nothing was sent.
     Connect,
+    /// The request may be sent again.
+    Unprocessed,
     Request,
 }
 
-pub(super) async fn connect(backend: SocketAddr) -> Result<ContainerStream, RequestError> {
-    let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(backend)).await;
+pub(super) async fn connect(backend: &Arc<Backend>) -> Result<ContainerStream, RequestError> {
+    let connected = tokio::select! {
+        biased;
+        connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(backend.address)) => connected,
+        () = backend.becomes(PeerState::Suspect) => return Err(RequestError::Connect),
+    };
     let Ok(Ok(stream)) = connected else {
         return Err(RequestError::Connect);
     };
     let _ = stream.set_nodelay(true);
+    let watched = backend.clone();
     Ok(ContainerStream {
         stream,
+        backend: backend.clone(),
+        death: Some(async move { watched.becomes(PeerState::Dead).await }.boxed()),
         is_refused: false,
     })
 }
@@ -40,11 +56,30 @@ pub(super) async fn connect(backend: SocketAddr) -> Result<ContainerStream, Requ
 /// A connection to a container.
 pub(super) struct ContainerStream {
     stream: TcpStream,
+    backend: Arc<Backend>,
+    /// Completes when the container's host is dead. `None` from then on.
+    death: Option<BoxFuture<'static, ()>>,
     /// Whether the container has stopped reading, in which case further data is dropped.
     is_refused: bool,
 }
 
 impl ContainerStream {
+    /// Turns waiting for a dead host into an error.
+    fn unless_dead<T>(
+        &mut self,
+        poll: Poll<io::Result<T>>,
+        context: &mut Context<'_>,
+    ) -> Poll<io::Result<T>> {
+        if poll.is_ready() {
+            return poll;
+        }
+        if let Some(death) = &mut self.death {
+            ready!(death.poll_unpin(context));
+            self.death = None;
+        }
+        Poll::Ready(Err(io::ErrorKind::HostUnreachable.into()))
+    }
+
     /// Processes the result of writing `len` bytes.
     fn written(&mut self, result: io::Result<usize>, len: usize) -> io::Result<usize> {
         match result {
@@ -64,13 +99,25 @@ fn is_closed(error: &io::Error) -> bool {
     )
 }
 
+/// Resets the connection of an abandoned request. The kernel would otherwise keep sending it, and
+/// it could arrive long after the client's next request.
+impl Drop for ContainerStream {
+    fn drop(&mut self) {
+        if self.backend.is_unreachable() {
+            // The connection is closed either way.
+            let _ = self.stream.set_zero_linger();
+        }
+    }
+}
+
 impl AsyncRead for ContainerStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_read(context, buffer)
+        let read = Pin::new(&mut self.stream).poll_read(context, buffer);
+        self.unless_dead(read, context)
     }
 }
 
@@ -83,7 +130,8 @@ impl AsyncWrite for ContainerStream {
         if self.is_refused {
             return Poll::Ready(Ok(data.len()));
         }
-        let result = ready!(Pin::new(&mut self.stream).poll_write(context, data));
+        let written = Pin::new(&mut self.stream).poll_write(context, data);
+        let result = ready!(self.unless_dead(written, context));
         Poll::Ready(self.written(result, data.len()))
     }
 
@@ -96,7 +144,8 @@ impl AsyncWrite for ContainerStream {
         if self.is_refused {
             return Poll::Ready(Ok(len));
         }
-        let result = ready!(Pin::new(&mut self.stream).poll_write_vectored(context, parts));
+        let written = Pin::new(&mut self.stream).poll_write_vectored(context, parts);
+        let result = ready!(self.unless_dead(written, context));
         Poll::Ready(self.written(result, len))
     }
 
@@ -123,7 +172,8 @@ mod tests {
     #[tokio::test]
     async fn a_response_is_read_even_if_the_container_stops_reading() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let mut stream = connect(listener.local_addr().unwrap()).await.unwrap();
+        let backend = Backend::new(listener.local_addr().unwrap());
+        let mut stream = connect(&backend).await.unwrap();
         let (mut container, _) = listener.accept().await.unwrap();
         stream.write_all(b"unread").await.unwrap();
         container.readable().await.unwrap();

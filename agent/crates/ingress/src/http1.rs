@@ -26,6 +26,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::time::sleep;
 use wharfie_sys::tasks;
 
+use super::backend::Backend;
 use super::body::SharedBody;
 use super::connection::{ContainerStream, RequestError, connect};
 use super::headers::MAX_HEADERS;
@@ -55,7 +56,7 @@ struct Connection {
     driver: Option<Driver>,
 }
 
-async fn open(backend: SocketAddr) -> Result<(SendRequest<SharedBody>, Driver), RequestError> {
+async fn open(backend: &Arc<Backend>) -> Result<(SendRequest<SharedBody>, Driver), RequestError> {
     let stream = TokioIo::new(connect(backend).await?);
     let handshake = Builder::new().max_headers(MAX_HEADERS).handshake(stream);
     handshake.await.map_err(|_| RequestError::Connect)
@@ -81,10 +82,10 @@ impl Http1Client {
     /// Sends a request without a body, which may be sent again if the connection ends.
     pub(super) async fn request(
         &self,
-        backend: SocketAddr,
+        backend: &Arc<Backend>,
         request: Request<SharedBody>,
     ) -> Result<Response<ContainerBody>, RequestError> {
-        let mut connection = match self.idle_connection(backend).await {
+        let mut connection = match self.idle_connection(backend.address).await {
             Some(connection) => connection,
             None => {
                 let (sender, driver) = open(backend).await?;
@@ -102,7 +103,7 @@ impl Http1Client {
         Ok(answer.map(|body| ContainerBody {
             body,
             lease: Some(Lease {
-                backend,
+                backend: backend.address,
                 connection,
                 client: self.clone(),
             }),
@@ -171,7 +172,7 @@ impl Http1Client {
 
 /// Sends any request on a dedicated connection, which may also be upgraded.
 pub(super) async fn request_once(
-    backend: SocketAddr,
+    backend: &Arc<Backend>,
     request: Request<SharedBody>,
 ) -> Result<Response<ContainerBody>, RequestError> {
     let (mut sender, driver) = open(backend).await?;
@@ -254,7 +255,7 @@ mod tests {
         container.write_all(text.as_bytes()).await.unwrap();
     }
 
-    async fn ask(client: &Http1Client, backend: SocketAddr) -> String {
+    async fn ask(client: &Http1Client, backend: &Arc<Backend>) -> String {
         let request = Request::new(SharedBody::default());
         let answer = client.request(backend, request).await.unwrap();
         let body = answer.into_body().collect().await.unwrap().to_bytes();
@@ -264,7 +265,7 @@ mod tests {
     #[tokio::test]
     async fn a_connection_is_reused_until_either_side_closes_it() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let backend = listener.local_addr().unwrap();
+        let backend = Backend::new(listener.local_addr().unwrap());
         let client = Http1Client::default();
         let container = async {
             let (mut first, _) = listener.accept().await.unwrap();
@@ -289,7 +290,7 @@ mod tests {
         };
         let asked = async {
             for expected in ["one", "two", "three", "four"] {
-                assert_eq!(ask(&client, backend).await, expected);
+                assert_eq!(ask(&client, &backend).await, expected);
             }
         };
         let (mut second, ()) = tokio::join!(container, asked);

@@ -4,7 +4,9 @@
 //! request has ended.
 
 use std::collections::HashMap;
+use std::error::Error as _;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::header::{self, HeaderValue};
@@ -17,6 +19,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::time::timeout;
 use wharfie_sys::tasks;
 
+use super::backend::Backend;
 use super::body::SharedBody;
 use super::connection::{CONNECT_TIMEOUT, RequestError, connect};
 
@@ -31,12 +34,18 @@ pub(super) struct Http2Client {
 impl Http2Client {
     pub(super) async fn request(
         &self,
-        backend: SocketAddr,
+        backend: &Arc<Backend>,
         request: Request<SharedBody>,
     ) -> Result<Response<Incoming>, RequestError> {
         let mut connection = self.connection(backend).await?;
         let response = connection.send_request(request).await;
-        response.map_err(|_| RequestError::Request)
+        response.map_err(|error| {
+            if is_unprocessed(&error) {
+                RequestError::Unprocessed
+            } else {
+                RequestError::Request
+            }
+        })
     }
 
     /// Closes the connections to all other containers, after their last requests.
@@ -50,9 +59,9 @@ impl Http2Client {
 
     async fn connection(
         &self,
-        backend: SocketAddr,
+        backend: &Arc<Backend>,
     ) -> Result<SendRequest<SharedBody>, RequestError> {
-        let known = self.known().get(&backend).cloned();
+        let known = self.known().get(&backend.address).cloned();
         if let Some(mut known) = known
             && !known.is_closed()
             && known.ready().await.is_ok()
@@ -61,12 +70,25 @@ impl Http2Client {
         }
         let opened = timeout(CONNECT_TIMEOUT, open(backend)).await;
         let opened = opened.ok().flatten().ok_or(RequestError::Connect)?;
-        self.known().insert(backend, opened.clone());
+        self.known().insert(backend.address, opened.clone());
         Ok(opened)
     }
 }
 
-async fn open(backend: SocketAddr) -> Option<SendRequest<SharedBody>> {
+/// Returns whether the server has refused the stream, or had announced its shutdown before it.
+///
+/// Source: RFC 9113, section 8.7.
+fn is_unprocessed(error: &hyper::Error) -> bool {
+    let cause = error.source().and_then(|it| it.downcast_ref::<h2::Error>());
+    cause
+        .filter(|it| it.is_remote())
+        .is_some_and(|it| match it.reason() {
+            Some(h2::Reason::NO_ERROR) => it.is_go_away(),
+            reason => reason == Some(h2::Reason::REFUSED_STREAM),
+        })
+}
+
+async fn open(backend: &Arc<Backend>) -> Option<SendRequest<SharedBody>> {
     let stream = connect(backend).await.ok()?;
     let mut builder = Builder::new(TokioExecutor::new());
     builder

@@ -18,7 +18,8 @@
 //! | [`privileges`] | the privileges that the process drops before it accepts a connection |
 //! | [`server`], [`client_stream`] | client connections, on several threads |
 //! | [`table`] | which service a request belongs to (pure) |
-//! | [`proxy`], [`framing`], [`headers`], [`body`] | forwards a request, and retries it on a second container |
+//! | [`proxy`], [`framing`], [`headers`], [`body`] | forwards a request |
+//! | [`retry`], [`backend`], [`ejection`] | chooses a container, and another one if it fails |
 //! | [`reply`] | the responses that the ingress sends itself |
 //! | [`connection`], [`http1`], [`http2`] | connections to containers |
 //! | [`tls`], [`certificate`] | selects the certificate; reads and ranks certificates |
@@ -46,12 +47,14 @@
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
 
 mod access_log;
+mod backend;
 mod body;
 mod certificate;
 mod client_stream;
 mod connection;
 mod control;
 mod driver;
+mod ejection;
 mod framing;
 mod headers;
 mod http1;
@@ -61,6 +64,7 @@ mod process;
 mod proxy;
 mod reply;
 mod requests;
+mod retry;
 mod server;
 mod table;
 mod tls;

@@ -26,6 +26,7 @@ use wharfie_sys::host_network;
 use wharfie_sys::{companion, packet, tasks};
 
 use super::access_log::{self, AccessLog};
+use super::backend::Backends;
 use super::control::{Applied, Request};
 use super::privileges::{self, Confine};
 use super::requests::RequestCounters;
@@ -89,6 +90,7 @@ async fn serve(
     let mut terminate = signal(SignalKind::terminate())?;
     // Nodes that are waiting for this process to exit.
     let mut watchers = Vec::new();
+    let mut backends = Backends::default();
     let last_connection = loop {
         let received = tokio::select! {
             Ok((stream, _)) = control.accept() => receive(stream).await,
@@ -100,10 +102,11 @@ async fn serve(
         };
         match received {
             Some((mut stream, Request::Configure(http))) => {
-                let (table, mut problems) = RouteTable::new(&http);
+                let (table, mut problems) = RouteTable::new(&http, &mut backends);
                 let is_over = table.is_empty();
                 let table = Arc::new(table);
                 table_tx.send_replace(table.clone());
+                backends.set_peer_states(&http.unreachable);
                 servers.forget_others(&table);
                 requests.keep(&table);
                 if is_over {

@@ -2,14 +2,10 @@
 //!
 //! | event | response |
 //! |---|---|
-//! | the service has no running container | the request waits for one, then 503 |
-//! | a container refuses the connection | the next container, for every method: nothing was sent |
-//! | a container closes the connection without responding | one retry if the method allows it, otherwise 502 |
+//! | a container fails before it responds | see [`retry`](super::retry) |
 //! | the container responds before it has read the whole request | the client gets the response |
 //! | the client's body is malformed or stalls | 400, or 408 |
 //! | the response is truncated | the client's connection is closed, or reset for HTTP/1.0 |
-//!
-//! Source: RFC 9110, section 9.2.2 (idempotent methods).
 
 use std::future::pending;
 use std::net::{IpAddr, SocketAddr};
@@ -18,33 +14,27 @@ use std::time::Duration;
 
 use http::header::{self, HeaderValue};
 use http::uri::PathAndQuery;
-use http::{Method, Request, Response, StatusCode, Uri, Version, request};
+use http::{Method, Request, Response, StatusCode, Uri, Version};
 use http_body_util::Either;
-use hyper::body::{Body as _, Incoming};
+use hyper::body::Incoming;
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncWriteExt as _, copy, split};
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, timeout};
 use wharfie_model::http_route::BackendProtocol;
 use wharfie_sys::listener::ConnectionPermit;
 use wharfie_sys::tasks;
 
 use super::access_log::{AccessLine, AccessLog, LoggedBody};
 use super::body::SharedBody;
-use super::connection::RequestError;
-use super::http1::{self, ContainerBody, Http1Client};
-use super::http2::{self, Http2Client};
-use super::reply::{Reply, bad_body, broken_off, redirect, text, unavailable, unknown};
+use super::http1::ContainerBody;
+use super::reply::{Reply, redirect, text, unknown};
+use super::retry::{self, Clients, Outgoing};
 use super::table::{Route, RouteTable, host_name};
 use super::{framing, headers};
 
-/// A request waits this long for a container that accepts it.
-const MAX_WAIT: Duration = Duration::from_secs(10);
 /// The longest pause in the body of a request.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
-/// Retry interval after all containers have refused the connection.
-const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The connection that a request came on.
 #[derive(Debug)]
@@ -72,9 +62,7 @@ impl Origin {
 
 pub(super) struct Proxy {
     table: watch::Receiver<Arc<RouteTable>>,
-    http1: Http1Client,
-    /// For containers that speak HTTP/2.
-    http2: Http2Client,
+    clients: Clients,
     access_log: AccessLog,
     /// Each upgraded connection holds a clone.
     upgraded: mpsc::Sender<()>,
@@ -87,9 +75,8 @@ impl Proxy {
         upgraded: mpsc::Sender<()>,
     ) -> Self {
         Self {
+            clients: Clients::new(table.clone()),
             table,
-            http1: Http1Client::default(),
-            http2: Http2Client::default(),
             access_log,
             upgraded,
         }
@@ -97,8 +84,7 @@ impl Proxy {
 
     /// Closes connections to containers that have left the routes.
     pub(super) fn forget_others(&self, table: &RouteTable) {
-        self.http1.keep(|backend| table.has_backend(backend));
-        self.http2.keep(|backend| table.has_backend(backend));
+        self.clients.forget_others(table);
     }
 
     pub(super) async fn answer(
@@ -111,14 +97,19 @@ impl Proxy {
             .as_ref()
             .ok()
             .and_then(|authority| self.route_of(authority.as_str(), request.uri()));
-        // The client of a gRPC stream may be silent for as long as it likes.
-        let may_pause = route
+        let is_h2c = route
             .as_ref()
             .is_some_and(|route| route.protocol == BackendProtocol::H2c);
         let line = AccessLine::new(&request, origin.client, route);
         // Each stream may need a connection to a container.
         let permit = (request.version() == Version::HTTP_2).then(|| origin.permit.another());
-        let request = SharedBody::of(request, (!may_pause).then_some(BODY_TIMEOUT));
+        // An HTTP/2 server may refuse a stream of any method after its body was sent.
+        let may_repeat = is_h2c || retry::is_idempotent(request.method(), request.headers());
+        // The client of a gRPC stream may be silent for as long as it likes.
+        let request = SharedBody::of(request, (!is_h2c).then_some(BODY_TIMEOUT));
+        if may_repeat {
+            request.body().start_recording();
+        }
         let rest = request.body().again();
         let (reply, backend) = match authority {
             Ok(authority) => self.dispatch(request, authority.as_str(), origin).await,
@@ -189,79 +180,21 @@ impl Proxy {
             headers::set_upgrade(&mut parts.headers, protocol);
             upgrade
         });
-        let is_idempotent = parts.method.is_idempotent();
-        let may_share = is_idempotent && body.is_empty() && upgrade.is_none();
-        let host = host_name(authority);
-        let deadline = Instant::now() + MAX_WAIT;
-        let mut refused = Vec::new();
-        let mut is_repeated = false;
-        loop {
-            let found = self.backend(&host, &parts, &mut refused, deadline).await;
-            let (backend, spoken) = match found {
-                Ok(found) => found,
-                Err(reply) => return (reply, None),
-            };
-            let result = match spoken {
-                BackendProtocol::H2c => {
-                    let attempt = http2::attempt(&parts, authority, takes_trailers, body.again());
-                    let response = self.http2.request(backend, attempt).await;
-                    response.map(|response| response.map(ContainerBody::from))
-                }
-                BackendProtocol::Http => {
-                    let mut attempt = Request::from_parts(parts.clone(), body.again());
-                    if body.size_hint().exact().is_none() {
-                        framing::set_chunked(attempt.headers_mut());
-                    }
-                    // If one pooled connection has closed, others may have too.
-                    if may_share && !is_repeated {
-                        self.http1.request(backend, attempt).await
-                    } else {
-                        http1::request_once(backend, attempt).await
-                    }
-                }
-            };
-            // A container that received none of the body has not started processing the request.
-            let is_repeatable = body.is_whole() && (is_idempotent || !body.is_empty());
-            match result {
-                Ok(response) => return (self.pass_on(response, upgrade, origin), Some(backend)),
-                Err(_) if let Some(error) = body.error() => {
-                    return (bad_body(error), Some(backend));
-                }
-                Err(RequestError::Connect) => refused.push(backend),
-                Err(RequestError::Request) if is_repeatable && !is_repeated => is_repeated = true,
-                Err(RequestError::Request) => return (broken_off(), Some(backend)),
-            }
-        }
-    }
-
-    /// Returns the next container that has not refused the request, as soon as there is one.
-    async fn backend(
-        &self,
-        host: &str,
-        parts: &request::Parts,
-        refused: &mut Vec<SocketAddr>,
-        deadline: Instant,
-    ) -> Result<(SocketAddr, BackendProtocol), Reply> {
-        let mut table = self.table.clone();
-        loop {
-            let current = table.borrow_and_update().clone();
-            let Some(route) = current.route(host, parts.uri.path()) else {
-                return Err(unknown(host));
-            };
-            if let Some(backend) = route.backend(refused) {
-                return Ok((backend, route.protocol));
-            }
-            let left = deadline.saturating_duration_since(Instant::now());
-            if left.is_zero() {
-                return Err(unavailable(route));
-            }
-            refused.clear();
-            let pause = if route.backends.is_empty() {
-                left
-            } else {
-                left.min(RETRY_INTERVAL)
-            };
-            let _ = timeout(pause, table.changed()).await;
+        let (host, uri) = (host_name(authority), parts.uri.clone());
+        let outgoing = Outgoing {
+            host: &host,
+            path: uri.path(),
+            authority,
+            parts,
+            body,
+            takes_trailers,
+            is_upgrade: upgrade.is_some(),
+        };
+        let (response, backend) = self.clients.send(&outgoing).await;
+        outgoing.body.stop_recording();
+        match response {
+            Ok(response) => (self.pass_on(response, upgrade, origin), backend),
+            Err(reply) => (reply, backend),
         }
     }
 

@@ -56,11 +56,11 @@ pub(super) fn unknown(host: &str) -> Reply {
 
 pub(super) fn unavailable(route: &Route) -> Reply {
     let service = &route.service;
-    let reason = match route.backends.first() {
+    let reason = match route.pool.backends.first() {
         None => format!("{service} has no running container"),
         Some(backend) => format!(
             "the containers of {service} do not accept connections on port {}",
-            backend.port()
+            backend.address.port()
         ),
     };
     let mut reply = text(StatusCode::SERVICE_UNAVAILABLE, reason);

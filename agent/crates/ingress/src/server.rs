@@ -36,6 +36,7 @@ use wharfie_sys::listener::{self, ConnectionPermit, ConnectionPermits, PermitLim
 use wharfie_sys::tasks;
 
 use super::access_log::AccessLog;
+use super::backend::Backends;
 use super::client_stream::{ClientStream, Reset};
 use super::headers::MAX_HEADERS;
 use super::proxy::{Origin, Proxy};
@@ -95,7 +96,8 @@ impl Servers {
 
     /// Serves fixed routes on the current thread, without a log file.
     fn on_this_thread(http: &HttpIngress) -> io::Result<Self> {
-        let (_, table) = watch::channel(Arc::new(RouteTable::new(http).0));
+        let (table, _) = RouteTable::new(http, &mut Backends::default());
+        let (_, table) = watch::channel(Arc::new(table));
         let config = tls::server_config(table.clone()).map_err(io::Error::other)?;
         let proxy = Proxy::new(table, AccessLog::default(), mpsc::channel(1).0);
         let server = Server::new(Handle::current(), proxy, Arc::new(config).into());

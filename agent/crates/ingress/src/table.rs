@@ -5,13 +5,13 @@
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use rustls::sign::CertifiedKey;
 use wharfie_model::assignment::{AssignedRoute, HttpIngress, HttpsPolicy};
 use wharfie_model::http_route::{BackendProtocol, wildcard};
 use wharfie_sys::error_chain::ErrorChain;
 
+use super::backend::{Backends, Pool};
 use super::certificate::{certified_key, challenge_key, preference};
 
 #[derive(Debug, Default)]
@@ -30,23 +30,22 @@ pub(super) struct Route {
     /// `stack_service`
     pub(super) service: String,
     stack: Option<String>,
-    pub(super) backends: Vec<SocketAddr>,
+    pub(super) pool: Pool,
     pub(super) protocol: BackendProtocol,
     path: String,
     https: HttpsPolicy,
-    next: AtomicUsize,
 }
 
 impl RouteTable {
     /// Builds the table. Also returns the problems with invalid certificates, which are skipped.
-    pub(super) fn new(http: &HttpIngress) -> (Self, Vec<String>) {
+    pub(super) fn new(http: &HttpIngress, backends: &mut Backends) -> (Self, Vec<String>) {
         let mut table = Self {
             challenges: http.challenges.clone(),
             ..Self::default()
         };
         for route in &http.routes {
             let routes = table.routes.entry(route.host.clone()).or_default();
-            routes.push(Arc::new(Route::new(route)));
+            routes.push(Arc::new(Route::new(route, backends)));
         }
         for routes in table.routes.values_mut() {
             routes.sort_by_key(|route| std::cmp::Reverse(route.path.len()));
@@ -88,7 +87,7 @@ impl RouteTable {
 
     pub(super) fn has_backend(&self, backend: &SocketAddr) -> bool {
         let mut routes = self.routes.values().flatten();
-        routes.any(|route| route.backends.contains(backend))
+        routes.any(|route| route.pool.contains(backend))
     }
 
     pub(super) fn has_service(&self, name: &str) -> bool {
@@ -167,15 +166,14 @@ impl RouteTable {
 }
 
 impl Route {
-    fn new(route: &AssignedRoute) -> Self {
+    fn new(route: &AssignedRoute, backends: &mut Backends) -> Self {
         Self {
             service: route.service.clone(),
             stack: route.stack.clone(),
-            backends: route.backends.clone(),
+            pool: backends.pool(&route.backends),
             protocol: route.protocol,
             path: route.path.clone(),
             https: route.https,
-            next: AtomicUsize::new(0),
         }
     }
 
@@ -190,14 +188,6 @@ impl Route {
     fn contains(&self, path: &str) -> bool {
         let rest = path.strip_prefix(self.path.trim_end_matches('/'));
         rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-    }
-
-    /// Returns the next container in round-robin order that is not in `refused`.
-    pub(super) fn backend(&self, refused: &[SocketAddr]) -> Option<SocketAddr> {
-        let first = self.next.fetch_add(1, Ordering::Relaxed);
-        let count = self.backends.len();
-        let mut in_turn = (0..count).map(|step| self.backends[(first.wrapping_add(step)) % count]);
-        in_turn.find(|backend| !refused.contains(backend))
     }
 }
 
@@ -302,7 +292,7 @@ mod tests {
             routes: routes.collect(),
             ..HttpIngress::default()
         };
-        RouteTable::new(&http).0
+        RouteTable::new(&http, &mut Backends::default()).0
     }
 
     #[test]
@@ -374,18 +364,5 @@ mod tests {
         let is_refused = |host: &str| table.route_of(host, "/pub/a%2fb/../../x").is_err();
         assert!(is_refused("a.test") && is_refused("www.b.test"));
         assert!(!is_refused("c.test"));
-    }
-
-    #[test]
-    fn containers_are_chosen_round_robin_skipping_refused_ones() {
-        let table = table(&["a.test/ web"]);
-        let route = table.route("a.test", "/").unwrap();
-        let [first, second] = route.backends[..] else {
-            panic!("two containers");
-        };
-        assert_eq!(route.backend(&[]), Some(first));
-        assert_eq!(route.backend(&[]), Some(second));
-        assert_eq!(route.backend(&[first]), Some(second));
-        assert_eq!(route.backend(&[first, second]), None);
     }
 }

@@ -355,6 +355,22 @@ pub struct HttpIngress {
     /// Responses to TLS challenges, by domain.
     #[serde(default)]
     pub tls_challenges: BTreeMap<String, String>,
+    /// The containers that the node has taken out of the routes because it cannot reach them. The
+    /// managers leave it empty.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub unreachable: BTreeMap<IpAddr, PeerState>,
+}
+
+/// What a node's own probes say about another host, from best to worst. The names are those of SWIM.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PeerState {
+    #[default]
+    Alive,
+    /// Its containers get no new connections.
+    Suspect,
+    /// The connections to its containers are reset.
+    Dead,
 }
 
 /// A route with its containers.

@@ -1,0 +1,208 @@
+//! Sends a request to the containers of its route until one responds.
+//!
+//! | event | the request |
+//! |---|---|
+//! | the service has no running container | waits for one, then gets 503 |
+//! | a container refuses the connection, or the HTTP/2 stream | goes to the next container, for every method |
+//! | a container closes the connection without responding | is repeated once if it is idempotent, and otherwise gets 502 |
+//! | the container's host stops responding | goes to the next container if it is idempotent, and otherwise gets 502 once the host is dead |
+//!
+//! Source: RFC 9110, section 9.2.2 (idempotent methods), and RFC 9113, section 8.7.
+
+use std::future::pending;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::{HeaderMap, Method, Request, Response, request};
+use hyper::body::Body as _;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+use wharfie_model::assignment::PeerState;
+use wharfie_model::http_route::BackendProtocol;
+
+use super::backend::Backend;
+use super::body::SharedBody;
+use super::connection::RequestError;
+use super::ejection::Failure;
+use super::framing;
+use super::http1::{self, ContainerBody, Http1Client};
+use super::http2::{self, Http2Client};
+use super::reply::{Reply, bad_body, broken_off, unavailable, unknown};
+use super::table::{Route, RouteTable};
+
+/// A request waits this long for a container that accepts it.
+const MAX_WAIT: Duration = Duration::from_secs(10);
+/// Retry interval after all containers have refused the connection.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A request as the containers get it.
+pub(super) struct Outgoing<'a> {
+    /// The domain and path that select the route.
+    pub(super) host: &'a str,
+    pub(super) path: &'a str,
+    pub(super) authority: &'a str,
+    pub(super) parts: request::Parts,
+    pub(super) body: SharedBody,
+    pub(super) takes_trailers: bool,
+    pub(super) is_upgrade: bool,
+}
+
+/// The connections of one thread to the containers.
+pub(super) struct Clients {
+    table: watch::Receiver<Arc<RouteTable>>,
+    http1: Http1Client,
+    /// For containers that speak HTTP/2.
+    http2: Http2Client,
+}
+
+/// The containers that have failed a request so far.
+#[derive(Default)]
+struct Tried {
+    refused: Vec<SocketAddr>,
+    /// The container that closed its connection without a response.
+    broken: Option<SocketAddr>,
+}
+
+/// Returns whether a request may reach the application twice. An `Idempotency-Key` says that the
+/// application recognizes the second one, which is also how Go's client reads it.
+pub(super) fn is_idempotent(method: &Method, headers: &HeaderMap) -> bool {
+    method.is_idempotent() || headers.contains_key("idempotency-key")
+}
+
+impl Clients {
+    pub(super) fn new(table: watch::Receiver<Arc<RouteTable>>) -> Self {
+        Self {
+            table,
+            http1: Http1Client::default(),
+            http2: Http2Client::default(),
+        }
+    }
+
+    /// Closes connections to containers that have left the routes.
+    pub(super) fn forget_others(&self, table: &RouteTable) {
+        self.http1.keep(|backend| table.has_backend(backend));
+        self.http2.keep(|backend| table.has_backend(backend));
+    }
+
+    /// Returns a container's response or the ingress's own, and the last container that was asked.
+    pub(super) async fn send(
+        &self,
+        request: &Outgoing<'_>,
+    ) -> (Result<Response<ContainerBody>, Reply>, Option<SocketAddr>) {
+        let body = &request.body;
+        let is_idempotent = is_idempotent(&request.parts.method, &request.parts.headers);
+        let deadline = Instant::now() + MAX_WAIT;
+        let mut tried = Tried::default();
+        loop {
+            let (backend, protocol) = match self.backend(request, &mut tried, deadline).await {
+                Ok(found) => found,
+                Err(reply) => return (Err(reply), None),
+            };
+            let abandoned = async {
+                backend.becomes(PeerState::Suspect).await;
+                if !is_idempotent || !body.is_whole() {
+                    pending::<()>().await;
+                }
+            };
+            let result = tokio::select! {
+                biased;
+                result = self.attempt(request, &backend, protocol, &tried) => result,
+                () = abandoned => Err(RequestError::Unprocessed),
+            };
+            let address = backend.address;
+            if let (Err(_), Some(error)) = (&result, body.error()) {
+                return (Err(bad_body(error)), Some(address));
+            }
+            record(&backend, &result);
+            // A container that received none of the body has not started processing the request.
+            let is_repeatable = body.is_unread() || is_idempotent && body.is_whole();
+            match result {
+                Ok(response) => return (Ok(response), Some(address)),
+                Err(RequestError::Connect | RequestError::Unprocessed) if body.is_whole() => {
+                    tried.refused.push(address);
+                }
+                Err(RequestError::Request) if is_repeatable && tried.broken.is_none() => {
+                    tried.broken = Some(address);
+                }
+                Err(_) => return (Err(broken_off()), Some(address)),
+            }
+        }
+    }
+
+    async fn attempt(
+        &self,
+        request: &Outgoing<'_>,
+        backend: &Arc<Backend>,
+        protocol: BackendProtocol,
+        tried: &Tried,
+    ) -> Result<Response<ContainerBody>, RequestError> {
+        let (parts, body) = (&request.parts, request.body.next_attempt());
+        if protocol == BackendProtocol::H2c {
+            let attempt = http2::attempt(parts, request.authority, request.takes_trailers, body);
+            let response = self.http2.request(backend, attempt).await?;
+            return Ok(response.map(ContainerBody::from));
+        }
+        let may_share = parts.method.is_idempotent() && body.is_empty() && !request.is_upgrade;
+        let mut attempt = Request::from_parts(parts.clone(), body);
+        if attempt.body().size_hint().exact().is_none() {
+            framing::set_chunked(attempt.headers_mut());
+        }
+        // If one pooled connection has closed, others may have too.
+        if may_share && tried.broken.is_none() {
+            self.http1.request(backend, attempt).await
+        } else {
+            http1::request_once(backend, attempt).await
+        }
+    }
+
+    /// Returns the next container that has not refused the request, as soon as there is one.
+    async fn backend(
+        &self,
+        request: &Outgoing<'_>,
+        tried: &mut Tried,
+        deadline: Instant,
+    ) -> Result<(Arc<Backend>, BackendProtocol), Reply> {
+        let mut table = self.table.clone();
+        loop {
+            let current = table.borrow_and_update().clone();
+            let Some(route) = current.route(request.host, request.path) else {
+                return Err(unknown(request.host));
+            };
+            if let Some(backend) = tried.next_backend(route) {
+                return Ok((backend, route.protocol));
+            }
+            let left = deadline.saturating_duration_since(Instant::now());
+            if left.is_zero() {
+                return Err(unavailable(route));
+            }
+            tried.refused.clear();
+            let pause = if route.pool.backends.is_empty() {
+                left
+            } else {
+                left.min(RETRY_INTERVAL)
+            };
+            let _ = timeout(pause, table.changed()).await;
+        }
+    }
+}
+
+impl Tried {
+    /// Prefers a container that has not had the request yet.
+    fn next_backend(&self, route: &Route) -> Option<Arc<Backend>> {
+        let other = self.broken.and_then(|broken| {
+            let all = [self.refused.as_slice(), &[broken]].concat();
+            route.pool.choose(&all)
+        });
+        other.or_else(|| route.pool.choose(&self.refused))
+    }
+}
+
+fn record(backend: &Backend, result: &Result<Response<ContainerBody>, RequestError>) {
+    match result {
+        Ok(response) if !response.status().is_server_error() => backend.record_success(),
+        Ok(_) | Err(RequestError::Request) => backend.record_failure(Failure::Response),
+        Err(RequestError::Connect) => backend.record_failure(Failure::Connect),
+        Err(RequestError::Unprocessed) => {}
+    }
+}
