@@ -26,6 +26,7 @@ pub use publisher::{AssignmentPublisher, PublishedAssignments};
 
 pub use http::given_certificate;
 pub use labels::labels;
+pub(crate) use overlay::is_ingress_node;
 pub(crate) use overlay::spans_nodes;
 pub(crate) use placeholders::container_data;
 pub use placeholders::filled_container;

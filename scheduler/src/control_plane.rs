@@ -67,6 +67,7 @@ use crate::raft::{
 };
 use crate::reconcile::{self, ReconcileCache, reconcile};
 use crate::state::draft::IdGenerator;
+use crate::state::load::LoadHistory;
 use crate::state::{Batch, Change, Draft, RequestId, State};
 
 pub use cluster::find_node;
@@ -201,6 +202,7 @@ pub struct ControlPlane {
     reconcile_cache: ReconcileCache,
     publisher: AssignmentPublisher,
     balancers: Balancers,
+    load: Arc<LoadHistory>,
     /// Changes since the last update of the assignments.
     dirty: DirtyNodes,
     group_state: GroupState,
@@ -288,6 +290,7 @@ impl ControlPlane {
             reconcile_cache: ReconcileCache::default(),
             publisher: AssignmentPublisher::default(),
             balancers: Balancers::default(),
+            load: Arc::default(),
             dirty: DirtyNodes::default(),
             group_state: GroupState::default(),
             liveness: Liveness::default(),
@@ -345,7 +348,7 @@ impl ControlPlane {
             Input::Tick => self.tick(&mut outputs),
             Input::TimerExpired => {}
             Input::Command { id, command } => self.enqueue(id, command, &mut outputs),
-            Input::Report { node, report } => self.receive_report(node, report),
+            Input::Report { node, report } => self.receive_report(node, report, now),
             Input::Heartbeat { node, session } => self.liveness.record_heartbeat(node, session),
             Input::Read { id } => self.read(id),
             Input::Persisted { number } => {
@@ -376,8 +379,13 @@ impl ControlPlane {
     }
 
     /// Handles a node's report. The state of its load balancers is not replicated, so it needs no
-    /// decision.
-    fn receive_report(&mut self, node: NodeId, mut report: Report) {
+    /// decision. Its load is not replicated either, but may lead to one.
+    fn receive_report(&mut self, node: NodeId, mut report: Report, now: Timestamp) {
+        let has_load = report.load.is_some();
+        if let Some(load) = report.load.take() {
+            let history = Arc::make_mut(&mut self.load);
+            self.needs_reconcile |= history.record(&self.state, &node, load, now);
+        }
         let applied = report.balancers_applied.take();
         let last = self.publisher.assignments().number(&node);
         if let (Some((epoch, generation)), Some((last_epoch, last))) = (applied, last)
@@ -385,7 +393,7 @@ impl ControlPlane {
         {
             self.balancers.confirm(&node, generation, last);
         }
-        if applied.is_none() || !report.is_empty() {
+        if applied.is_none() && !has_load || !report.is_empty() {
             self.reports.push((node, report));
         }
     }
@@ -481,7 +489,8 @@ impl ControlPlane {
         let stall_changes = self.stall_changes();
         let mut draft = Draft::new(&self.state, &mut self.ids, now)
             .with_suspects(suspects)
-            .with_voters(voters);
+            .with_voters(voters)
+            .with_load(self.load.clone());
         // Only an unfinished rollout measures time. Without one the jump stays pending, and nothing is
         // written.
         let has_rollout = self.state.unfinished_services().next().is_some();
@@ -728,6 +737,7 @@ impl ControlPlane {
         self.reports.clear();
         self.publisher = AssignmentPublisher::default();
         self.balancers = Balancers::default();
+        self.load = Arc::default();
         self.status_changes.clear();
         self.reconcile_cache = ReconcileCache::default();
         self.wake_at = None;

@@ -11,6 +11,7 @@
 
 pub mod change;
 pub mod draft;
+pub mod load;
 pub(crate) mod resource_usage;
 pub mod shared_map;
 

@@ -29,6 +29,7 @@ use wharfie_cluster::{Membership, autolock, fence_command};
 use wharfie_compose::settings::{BackupSettings, ImageGcSettings, MetricsSettings};
 use wharfie_distribution::follow;
 use wharfie_distribution::registry::HostedRegistry;
+use wharfie_host::load::{self, LoadChannels};
 use wharfie_host::monitoring::Monitoring;
 use wharfie_host::monitoring::host_health::{self, HealthChecks};
 use wharfie_host::node_info::OwnDescription;
@@ -282,6 +283,15 @@ impl Tasks {
                 manager_link_rx: channels.manager_link_rx.clone(),
                 report_tx: channels.report_tx.clone(),
                 containers,
+            })
+            .boxed(),
+        );
+        background.spawn(
+            load::run(LoadChannels {
+                http_ingress: config.context.http_ingress.clone(),
+                assignment_rx: config.assignment_rx.clone(),
+                manager_link_rx: channels.manager_link_rx.clone(),
+                report_tx: channels.report_tx.clone(),
             })
             .boxed(),
         );

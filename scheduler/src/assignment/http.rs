@@ -82,6 +82,7 @@ pub(super) fn route(
             RouteTls::Secrets { .. } => HttpsPolicy::Always,
         },
         backends,
+        measured: None,
     }
 }
 

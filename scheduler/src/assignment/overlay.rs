@@ -95,7 +95,7 @@ pub(super) fn ingress_targets(
 
 /// Returns whether a node serves published ports and domains. Every node does, unless the cluster
 /// specifies an ingress label.
-pub(super) fn is_ingress_node(state: &State, node: &NodeId) -> bool {
+pub(crate) fn is_ingress_node(state: &State, node: &NodeId) -> bool {
     let cluster = state.cluster.as_ref();
     let label = cluster.and_then(|cluster| cluster.settings.ingress_label.as_ref());
     label.is_none_or(|label| (state.nodes.get(node)).is_some_and(|node| label.is_on(node)))

@@ -13,6 +13,7 @@ use wharfie_model::assignment::{AssignedCertificate, AssignedRoute, IngressPort}
 use wharfie_model::container::{NetworkMode, Protocol, PublishedPort};
 use wharfie_model::http_route::{HttpRoute, INGRESS_PORTS, wildcard};
 use wharfie_model::id::{NetworkId, NodeId};
+use wharfie_model::load::MeasuredRoute;
 use wharfie_model::node::{Node, NodeStatus};
 use wharfie_model::service::{Service, ServiceMode, ServiceSpec};
 use wharfie_model::task::{DesiredState, Task, TaskState};
@@ -169,8 +170,13 @@ impl IngressService {
                 addresses.extend(backend.addresses().filter_map(with_port));
             }
             let protocol = served.containers.first().map(|(_, own)| own.protocol);
+            let versions = served.containers.iter().map(|(it, _)| it.task.version);
             AssignedRoute {
                 protocol: protocol.unwrap_or(served.route.protocol),
+                measured: service.is_measured().then(|| MeasuredRoute {
+                    service: service.id.clone(),
+                    version: versions.min().unwrap_or(service.version),
+                }),
                 ..http::route(service, served.route, addresses)
             }
         };

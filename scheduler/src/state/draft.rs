@@ -13,6 +13,7 @@ use wharfie_model::sha256::Sha256;
 use wharfie_model::task::{DesiredState, StopRequest, Task, TaskState, TaskStatus};
 use wharfie_model::time::Timestamp;
 
+use super::load::LoadHistory;
 use super::{Change, State};
 
 /// The future state, and the changes that lead to it.
@@ -24,6 +25,7 @@ pub struct Draft<'a> {
     pub now: Timestamp,
     suspects: BTreeSet<NodeId>,
     voters: Voters,
+    load: Arc<LoadHistory>,
 }
 
 /// Raft ids of the voters, and of the members that are reachable.
@@ -42,6 +44,7 @@ impl<'a> Draft<'a> {
             now,
             suspects: BTreeSet::new(),
             voters: Voters::default(),
+            load: Arc::default(),
         }
     }
 
@@ -57,6 +60,17 @@ impl<'a> Draft<'a> {
     pub(crate) fn with_voters(mut self, voters: Voters) -> Self {
         self.voters = voters;
         self
+    }
+
+    /// Sets the load reports that this leader has received.
+    #[must_use]
+    pub(crate) fn with_load(mut self, load: Arc<LoadHistory>) -> Self {
+        self.load = load;
+        self
+    }
+
+    pub fn load(&self) -> &LoadHistory {
+        &self.load
     }
 
     pub fn voters(&self) -> &Voters {

@@ -87,6 +87,7 @@ pub(super) fn routes() -> HttpIngress {
         protocol: BackendProtocol::Http,
         https: HttpsPolicy::Never,
         backends: vec![backend.parse::<SocketAddr>().unwrap()],
+        measured: None,
     };
     let routes = vec![
         route("app.test", "/", PUBLIC),

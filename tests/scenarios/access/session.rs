@@ -43,6 +43,9 @@ pub(super) fn table() -> Table<(), Probe> {
             row("Send a heartbeat without a session", "no", Open("Heartbeat", |_| json!("heartbeat"))),
             row("Send a report without a session", "no", Open("Report", |_| report("tasks", json!([])))),
             row("Receive the secrets of its own tasks", "yes", Receive(|_| words("canary-own-task"))),
+            row("Affect a service by reporting load that it was not asked for", "no", Report("load", |_| {
+                json!({ "sequence": 1, "services": { "web": { "requests": [[1, { "total": 9, "errors": 9 }]] } } })
+            })),
             row("Receive the TLS keys of domains, as an ingress node", "yes", Receive(|site| key(site, "app/key.pem"))),
             row("Receive the secrets of other tasks", "no", Receive(|_| words("canary-secret-1 canary-secret-2"))),
             row("Receive the configs of other tasks", "no", Receive(|_| words("canary-config-1 canary-config-2"))),

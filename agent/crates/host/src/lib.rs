@@ -16,6 +16,7 @@
 //! | [`hidden_files`] | the files that an image's `VOLUME` hides |
 //! | [`hosts`] | the contents of `/etc/hosts` (pure) |
 //! | [`reachability`] | probes of the overlay networks |
+//! | [`load`] | load reports for the leader |
 //! | [`node_info`] | the description of this machine for its registration |
 //! | [`monitoring`] | measurements of containers and of the host, metrics, and their history |
 //!
@@ -44,6 +45,7 @@ mod hidden_files;
 mod hook;
 mod hosts;
 pub mod leases;
+pub mod load;
 mod logging;
 pub mod monitoring;
 pub mod node_info;

@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use wharfie_model::assignment::PeerState;
 
 use super::ejection::{Failure, Failures};
+use super::meter::Meters;
 
 /// A container's port.
 #[derive(Debug)]
@@ -27,7 +28,10 @@ pub(super) struct Backend {
 
 /// All backends that a routing table or a connection still uses.
 #[derive(Debug, Default)]
-pub(super) struct Backends(HashMap<SocketAddr, Weak<Backend>>);
+pub(super) struct Backends {
+    known: HashMap<SocketAddr, Weak<Backend>>,
+    pub(super) meters: Meters,
+}
 
 /// Containers that take turns.
 #[derive(Debug, Default)]
@@ -88,9 +92,9 @@ impl Backend {
 impl Backends {
     pub(super) fn pool(&mut self, addresses: &[SocketAddr]) -> Pool {
         let backend = |address: &SocketAddr| {
-            let known = self.0.get(address).and_then(Weak::upgrade);
+            let known = self.known.get(address).and_then(Weak::upgrade);
             let backend = known.unwrap_or_else(|| Backend::new(*address));
-            self.0.insert(*address, Arc::downgrade(&backend));
+            self.known.insert(*address, Arc::downgrade(&backend));
             backend
         };
         Pool {
@@ -102,7 +106,7 @@ impl Backends {
     /// Tells the backends about their hosts. A dead backend is forgotten, so that it stays dead for
     /// its connections even if the host returns.
     pub(super) fn set_peer_states(&mut self, unreachable: &BTreeMap<IpAddr, PeerState>) {
-        self.0.retain(|address, backend| {
+        self.known.retain(|address, backend| {
             let Some(backend) = backend.upgrade() else {
                 return false;
             };

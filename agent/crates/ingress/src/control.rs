@@ -11,6 +11,8 @@ pub(super) enum Request {
     HandOver,
     /// Answered with the [`ServiceRequests`](super::ServiceRequests) of all services.
     CountRequests,
+    /// Answered with the [`LoadReport`](wharfie_model::load::LoadReport) since the last such request.
+    TakeLoad,
     /// Gets no reply; the connection closes when the process exits.
     Watch,
 }

@@ -13,6 +13,7 @@ use tokio::task::JoinHandle;
 use tokio::time::sleep;
 use tracing::warn;
 use wharfie_model::assignment::HttpIngress;
+use wharfie_model::load::LoadReport;
 use wharfie_sys::companion::{self, Companion};
 use wharfie_sys::tasks;
 
@@ -124,6 +125,12 @@ impl IngressProcess {
         self.companion
             .try_request(&Request::CountRequests, limit)
             .await
+    }
+
+    /// Returns the load of the measured services since the last call, or `None` if the process does
+    /// not respond within `limit`.
+    pub async fn take_load(&self, limit: Duration) -> Option<LoadReport> {
+        self.companion.try_request(&Request::TakeLoad, limit).await
     }
 
     async fn start_and_configure(&self, wanted: &HttpIngress) -> Result<Applied, IngressError> {

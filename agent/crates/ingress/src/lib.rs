@@ -24,6 +24,7 @@
 //! | [`connection`], [`http1`], [`http2`] | connections to containers |
 //! | [`tls`], [`certificate`] | selects the certificate; reads and ranks certificates |
 //! | [`access_log`], [`requests`] | one log line per request, and request counters |
+//! | [`meter`] | the requests of each version, for load reports |
 //!
 //! This crate never reads the cluster state or orders a certificate: the host gives it routes and
 //! keys.
@@ -59,6 +60,7 @@ mod framing;
 mod headers;
 mod http1;
 mod http2;
+mod meter;
 mod privileges;
 mod process;
 mod proxy;

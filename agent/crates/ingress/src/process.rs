@@ -109,6 +109,7 @@ async fn serve(
                 backends.set_peer_states(&http.unreachable);
                 servers.forget_others(&table);
                 requests.keep(&table);
+                backends.meters.forget_unused();
                 if is_over {
                     close(&mut ports).await;
                 } else {
@@ -128,6 +129,9 @@ async fn serve(
             }
             Some((mut stream, Request::CountRequests)) => {
                 let _ = companion::reply(&mut stream, &requests.all()).await;
+            }
+            Some((mut stream, Request::TakeLoad)) => {
+                let _ = companion::reply(&mut stream, &backends.meters.take()).await;
             }
             Some((stream, Request::Watch)) => watchers.push(stream),
             None => {}

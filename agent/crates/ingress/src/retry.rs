@@ -28,6 +28,7 @@ use super::ejection::Failure;
 use super::framing;
 use super::http1::{self, ContainerBody, Http1Client};
 use super::http2::{self, Http2Client};
+use super::meter::{Measurement, Meter};
 use super::reply::{Reply, bad_body, broken_off, unavailable, unknown};
 use super::table::{Route, RouteTable};
 
@@ -62,6 +63,10 @@ struct Tried {
     refused: Vec<SocketAddr>,
     /// The container that closed its connection without a response.
     broken: Option<SocketAddr>,
+    /// Whether a container has been asked.
+    has_begun: bool,
+    /// The measurement of the first attempt, while it lasts.
+    measurement: Option<Measurement>,
 }
 
 /// Returns whether a request may reach the application twice. An `Idempotency-Key` says that the
@@ -111,6 +116,14 @@ impl Clients {
                 () = abandoned => Err(RequestError::Unprocessed),
             };
             let address = backend.address;
+            if let Some(measurement) = tried.measurement.take() {
+                match &result {
+                    Err(_) if body.error().is_some() || backend.is_unreachable() => {
+                        measurement.discard();
+                    }
+                    result => measurement.finish(result.as_ref().ok()),
+                }
+            }
             if let (Err(_), Some(error)) = (&result, body.error()) {
                 return (Err(bad_body(error)), Some(address));
             }
@@ -170,6 +183,9 @@ impl Clients {
                 return Err(unknown(request.host));
             };
             if let Some(backend) = tried.next_backend(route) {
+                if !std::mem::replace(&mut tried.has_begun, true) {
+                    tried.measurement = route.meter.as_ref().map(Meter::start);
+                }
                 return Ok((backend, route.protocol));
             }
             let left = deadline.saturating_duration_since(Instant::now());

@@ -367,6 +367,7 @@ mod tests {
             protocol: BackendProtocol::Http,
             https: HttpsPolicy::Never,
             backends: vec![listener.local_addr().unwrap()],
+            measured: None,
         }];
         let http = HttpIngress {
             routes,

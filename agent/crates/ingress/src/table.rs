@@ -13,6 +13,7 @@ use wharfie_sys::error_chain::ErrorChain;
 
 use super::backend::{Backends, Pool};
 use super::certificate::{certified_key, challenge_key, preference};
+use super::meter::Meter;
 
 #[derive(Debug, Default)]
 pub(super) struct RouteTable {
@@ -31,6 +32,8 @@ pub(super) struct Route {
     pub(super) service: String,
     stack: Option<String>,
     pub(super) pool: Pool,
+    /// Counts the requests of the pool, if the leader asks for them.
+    pub(super) meter: Option<Meter>,
     pub(super) protocol: BackendProtocol,
     path: String,
     https: HttpsPolicy,
@@ -171,6 +174,8 @@ impl Route {
             service: route.service.clone(),
             stack: route.stack.clone(),
             pool: backends.pool(&route.backends),
+            meter: (route.measured.as_ref())
+                .map(|it| backends.meters.meter(&it.service, it.version, None)),
             protocol: route.protocol,
             path: route.path.clone(),
             https: route.https,
@@ -286,6 +291,7 @@ mod tests {
                     "10.0.0.1:80".parse().unwrap(),
                     "10.0.0.2:80".parse().unwrap(),
                 ],
+                measured: None,
             }
         });
         let http = HttpIngress {

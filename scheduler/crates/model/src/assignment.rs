@@ -19,6 +19,7 @@ use crate::fencing::Autonomy;
 use crate::http_route::BackendProtocol;
 use crate::id::{ContainerId, NetworkId, NodeId, TaskId};
 use crate::join::Join;
+use crate::load::MeasuredRoute;
 use crate::network::{Ipv6Subnet, NetworkDriver, ParentInterface};
 use crate::node::Role;
 use crate::plugin::Plugin;
@@ -388,6 +389,9 @@ pub struct AssignedRoute {
     pub https: HttpsPolicy,
     /// The serving containers of all nodes.
     pub backends: Vec<SocketAddr>,
+    /// Set if the node reports the route's requests to the leader.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub measured: Option<MeasuredRoute>,
 }
 
 /// The condition for redirecting plain HTTP to HTTPS.

@@ -36,6 +36,7 @@ pub mod id;
 pub mod image;
 pub mod join;
 pub mod lease;
+pub mod load;
 pub mod log_driver;
 pub mod network;
 pub mod network_options;

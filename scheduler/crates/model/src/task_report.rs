@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::data::Data;
 use crate::id::{ContainerId, TaskId};
+use crate::load::LoadReport;
 use crate::node_health::HostProblems;
 use crate::task::{Task, TaskStatus};
 use crate::time::Timestamp;
@@ -54,6 +55,9 @@ pub struct Report {
     /// in the last report.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub balancers_applied: Option<(u64, u64)>,
+    /// Absent if the report does not cover the load of services.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub load: Option<LoadReport>,
 }
 
 /// A bind mount in the last assignment of an earlier epoch.
@@ -106,6 +110,7 @@ impl Report {
             && self.unreachable_peers.is_none()
             && self.health.is_none()
             && self.balancers_applied.is_none()
+            && self.load.is_none()
     }
 }
 

@@ -1,0 +1,113 @@
+//! Load reports: what a node has measured for the services whose scheduling depends on their load.
+//!
+//! ```text
+//! ingress process ── counts ──► node ── LoadReport ──► leader ──► history (not replicated)
+//! ```
+//!
+//! A report covers the time since the previous one, so a restart of either process needs no
+//! special handling, and a lost report only leaves a gap. Nodes measure a service only while their
+//! assignment says so.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::id::ServiceId;
+use crate::service::Service;
+
+/// The upper bounds of [`RequestCounts::by_latency`], in milliseconds.
+pub const LATENCY_BOUNDS_MILLIS: [u64; 15] = [
+    1, 2, 5, 10, 20, 50, 100, 200, 300, 500, 1000, 2000, 5000, 10_000, 30_000,
+];
+
+/// What a node has measured since its previous report.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LoadReport {
+    /// Differs between the processes of a node.
+    pub run: u64,
+    /// Increases with each report of a run, so that a duplicate is not counted twice.
+    pub sequence: u64,
+    /// The time that the report covers.
+    pub interval: Duration,
+    /// Every measured service, even an idle one. Nothing is known about a missing service.
+    pub services: BTreeMap<ServiceId, ServiceLoad>,
+}
+
+/// The load of one service, as seen by one node.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ServiceLoad {
+    /// The requests that the node's ingress has finished, for each version that it routes to.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub requests: Vec<(u64, RequestCounts)>,
+}
+
+/// Finished requests, each counted for the container that was asked first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct RequestCounts {
+    pub total: u64,
+    /// Server errors, and requests that got no response.
+    pub errors: u64,
+    /// Requests that took longer than the route's latency limit, if it has one.
+    pub slow: u64,
+    /// Requests by the time until the response headers: up to 1, 2, 5, 10, 20, 50, 100, 200, 300
+    /// and 500 ms, up to 1, 2, 5, 10 and 30 s, and longer.
+    pub by_latency: [u64; LATENCY_BOUNDS_MILLIS.len() + 1],
+}
+
+/// Tells the ingress to count the requests of a route.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct MeasuredRoute {
+    pub service: ServiceId,
+    /// The version that requests to the route's backends are counted for: the oldest among them.
+    pub version: u64,
+}
+
+impl Service {
+    /// Returns whether decisions about the service depend on its load, so that nodes report it.
+    pub fn is_measured(&self) -> bool {
+        self.open_canary().is_some()
+    }
+}
+
+impl ServiceLoad {
+    /// Returns whether nothing has happened. Such a report is not urgent.
+    pub fn is_idle(&self) -> bool {
+        self.requests.iter().all(|(_, counts)| counts.total == 0)
+    }
+
+    /// Returns the requests of a version, or `None` if the node did not route to it.
+    pub fn requests_of(&self, version: u64) -> Option<&RequestCounts> {
+        let found = self.requests.iter().find(|(known, _)| *known == version);
+        found.map(|(_, counts)| counts)
+    }
+}
+
+impl RequestCounts {
+    /// Counts a request, apart from whether it has failed or was slow.
+    pub fn count(&mut self, latency: Duration) {
+        let is_below = |bound: &u64| Duration::from_millis(*bound) < latency;
+        self.total += 1;
+        self.by_latency[LATENCY_BOUNDS_MILLIS.partition_point(is_below)] += 1;
+    }
+
+    pub fn merge(&mut self, other: &Self) {
+        self.total = self.total.saturating_add(other.total);
+        self.errors = self.errors.saturating_add(other.errors);
+        self.slow = self.slow.saturating_add(other.slow);
+        for (own, other) in self.by_latency.iter_mut().zip(other.by_latency) {
+            *own = own.saturating_add(other);
+        }
+    }
+
+    /// Returns whether an ingress could have counted this.
+    pub fn is_consistent(&self) -> bool {
+        let mut buckets = self.by_latency.iter();
+        let sum = buckets.try_fold(0_u64, |sum, count| sum.checked_add(*count));
+        sum == Some(self.total) && self.errors <= self.total && self.slow <= self.total
+    }
+}
