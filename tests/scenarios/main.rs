@@ -28,6 +28,7 @@ mod cycles;
 mod damage;
 mod data;
 mod data_rollback;
+mod dead_hosts;
 mod delivery;
 mod docker_compose;
 mod docker_compose_volumes;

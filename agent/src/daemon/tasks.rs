@@ -9,6 +9,7 @@
 //!                      status, operation errors ─► API ┘
 //! ```
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -34,7 +35,7 @@ use wharfie_host::monitoring::Monitoring;
 use wharfie_host::monitoring::host_health::{self, HealthChecks};
 use wharfie_host::node_info::OwnDescription;
 use wharfie_host::reachability::{self, ProbeChannels};
-use wharfie_host::{Drivers, LinuxHost};
+use wharfie_host::{Drivers, LinuxHost, peers};
 use wharfie_model::assignment::Assignment;
 use wharfie_model::id::NodeId;
 use wharfie_network::{Networks, wireguard};
@@ -277,15 +278,19 @@ impl Tasks {
             assignment_store::store_offline_restarts(config.store, channels.offline_restart_rx)
                 .boxed(),
         );
+        let (broken_tunnels_tx, broken_tunnels_rx) = watch::channel(BTreeSet::new());
         background.spawn(
             reachability::run(ProbeChannels {
                 assignment_rx: config.assignment_rx.clone(),
                 manager_link_rx: channels.manager_link_rx.clone(),
                 report_tx: channels.report_tx.clone(),
                 containers,
+                broken_tunnels_tx,
             })
             .boxed(),
         );
+        let manager_link_rx = channels.manager_link_rx.clone();
+        background.spawn(peers::run(host.clone(), manager_link_rx, broken_tunnels_rx).boxed());
         background.spawn(
             load::run(LoadChannels {
                 http_ingress: config.context.http_ingress.clone(),

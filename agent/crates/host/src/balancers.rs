@@ -7,20 +7,24 @@
 //! ```
 //!
 //! Only the latest assignment matters; one that arrives in the meantime is applied next. A starting
-//! container gets the latest assignment's virtual addresses before its program runs.
+//! container gets the latest assignment's virtual addresses before its program runs. Containers
+//! that this node cannot reach are left out: see [`routing`](super::routing).
 
+use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::sync::watch;
 use tracing::warn;
-use wharfie_model::assignment::{AssignedNetwork, Assignment, HttpIngress, IngressPort};
+use wharfie_model::assignment::{AssignedNetwork, HttpIngress, IngressPort, PeerState};
 use wharfie_model::id::{ContainerId, NetworkId};
-use wharfie_network::{HttpListener, NetworkError};
+use wharfie_network::{HttpListener, NetworkError, UnreachableBackends};
 use wharfie_node::host::HostEvent;
 use wharfie_sys::error_chain::ErrorChain;
 
+use super::routing::Routing;
 use super::{LinuxHost, has_namespaces};
 
 /// Retry interval after an error.
@@ -29,13 +33,15 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const PORT_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Applies each announced assignment until the host is dropped.
-pub(super) async fn run(host: Weak<LinuxHost>, mut announced: watch::Receiver<Arc<Assignment>>) {
+pub(super) async fn run(host: Weak<LinuxHost>, mut announced: watch::Receiver<Arc<Routing>>) {
     // Start with the ports that an earlier process published, since some may have to be closed.
     let mut published = host
         .upgrade()
         .map_or_else(Vec::new, |host| host.drivers.networks.ingress_ports());
+    let mut ended = Arc::default();
     while next_assignment(&host, &mut announced).await.is_some() {
-        let assignment = announced.borrow_and_update().clone();
+        let routing = announced.borrow_and_update().clone();
+        let assignment = &routing.assignment;
         let Some(host) = host.upgrade() else { return };
         let (is_published, is_routed, is_host_balanced, is_balanced) = tokio::join!(
             host.publish(&mut published, &assignment.published),
@@ -44,6 +50,10 @@ pub(super) async fn run(host: Weak<LinuxHost>, mut announced: watch::Receiver<Ar
             host.balance_all(),
         );
         let is_applied = is_published && is_routed && is_host_balanced && is_balanced;
+        if is_published && is_balanced && ended != routing.unreachable {
+            ended = routing.unreachable.clone();
+            host.end_flows(&ended).await;
+        }
         if is_applied {
             let number = assignment.number();
             let event = HostEvent::BalancersApplied { number };
@@ -62,7 +72,7 @@ pub(super) async fn run(host: Weak<LinuxHost>, mut announced: watch::Receiver<Ar
 /// Returns `None` if the host is dropped.
 async fn next_assignment(
     host: &Weak<LinuxHost>,
-    announced: &mut watch::Receiver<Arc<Assignment>>,
+    announced: &mut watch::Receiver<Arc<Routing>>,
 ) -> Option<()> {
     let networks = host.upgrade()?.drivers.networks.clone();
     loop {
@@ -78,6 +88,45 @@ async fn next_assignment(
 }
 
 impl LinuxHost {
+    /// Hands the last assignment to the load balancers.
+    pub(super) fn follow_assignment(&self) {
+        self.routing_tx.send_modify(|routing| {
+            let states = routing.unreachable.states.clone();
+            *routing = Arc::new(Routing::of(self.announced_tx.borrow().clone(), states));
+        });
+    }
+
+    /// Tells the load balancers which containers this node cannot reach.
+    pub(super) fn set_unreachable(&self, states: BTreeMap<IpAddr, PeerState>) {
+        self.routing_tx.send_if_modified(|routing| {
+            let has_changed = routing.unreachable.states != states;
+            if has_changed {
+                *routing = Arc::new(Routing::of(self.announced_tx.borrow().clone(), states));
+            }
+            has_changed
+        });
+    }
+
+    /// Ends the connections to unreachable containers, on the host and in its containers.
+    async fn end_flows(&self, unreachable: &Arc<UnreachableBackends>) {
+        let networks = &self.drivers.networks;
+        let clients: Vec<u32> = (self.running().values())
+            .filter(|container| !container.networks.is_empty() && !unreachable.states.is_empty())
+            .map(|container| container.pid)
+            .collect();
+        let in_container = |pid| async move {
+            if let Err(error) = networks.end_container_flows(pid, unreachable.clone()).await
+                && has_namespaces(pid)
+            {
+                warn!(%error, pid, "cannot reset the connections of a container to a dead host");
+            }
+        };
+        tokio::join!(
+            networks.end_host_flows(unreachable.clone()),
+            join_all(clients.into_iter().map(in_container)),
+        );
+    }
+
     /// Publishes the ingress ports if they have changed. Returns false after an error.
     async fn publish(&self, published: &mut Vec<IngressPort>, ports: &[IngressPort]) -> bool {
         if published == ports && self.drivers.networks.unpublished_ports().is_empty() {
@@ -157,7 +206,7 @@ impl LinuxHost {
         let _balancing = self.balance_locks[sum % self.balance_locks.len()]
             .lock()
             .await;
-        let announced = self.announced_tx.borrow().clone();
+        let announced = self.routing_tx.borrow().assignment.clone();
         let networks: Vec<&AssignedNetwork> = (announced.networks.iter())
             .filter(|network| networks.contains(&network.id))
             .collect();

@@ -17,6 +17,7 @@
 //! | [`hosts`] | the contents of `/etc/hosts` (pure) |
 //! | [`reachability`] | probes of the overlay networks |
 //! | [`load`] | load reports for the leader |
+//! | [`peers`], [`routing`] | detects dead hosts, and takes their containers out of the load balancers |
 //! | [`node_info`] | the description of this machine for its registration |
 //! | [`monitoring`] | measurements of containers and of the host, metrics, and their history |
 //!
@@ -49,11 +50,13 @@ pub mod load;
 mod logging;
 pub mod monitoring;
 pub mod node_info;
+pub mod peers;
 pub mod plugins;
 mod prepare;
 mod probe;
 pub mod reachability;
 mod readiness;
+mod routing;
 mod run;
 mod share;
 
@@ -118,8 +121,10 @@ pub struct LinuxHost {
     event_tx: mpsc::Sender<HostEvent>,
     /// The running containers that this process has started or adopted.
     running: Mutex<BTreeMap<ContainerId, RunningContainer>>,
-    /// The last assignment, for [`balancers`].
+    /// The last assignment.
     announced_tx: watch::Sender<Arc<Assignment>>,
+    /// The last assignment without the unreachable containers, for [`balancers`].
+    routing_tx: watch::Sender<Arc<routing::Routing>>,
     /// Locks that keep two updates of one container's virtual addresses in order. Several
     /// containers share a lock.
     balance_locks: [tokio::sync::Mutex<()>; 16],
@@ -140,12 +145,13 @@ impl LinuxHost {
         mut exits: mpsc::Receiver<ExitEvent>,
     ) -> (Arc<Self>, mpsc::Receiver<HostEvent>) {
         let (event_tx, event_rx) = mpsc::channel(EVENT_QUEUE_LEN);
-        let (announced_tx, announced_rx) = watch::channel(Arc::default());
+        let (routing_tx, routing_rx) = watch::channel(Arc::default());
         let host = Arc::new(Self {
             drivers,
             event_tx: event_tx.clone(),
             running: Mutex::default(),
-            announced_tx,
+            announced_tx: watch::Sender::default(),
+            routing_tx,
             balance_locks: Default::default(),
         });
         tasks::spawn(async move {
@@ -168,7 +174,7 @@ impl LinuxHost {
                 }
             }
         });
-        tasks::spawn(balancers::run(Arc::downgrade(&host), announced_rx));
+        tasks::spawn(balancers::run(Arc::downgrade(&host), routing_rx));
         let lost = host.drivers.networks.lost_interfaces();
         tasks::spawn(run::report_lost_interfaces(Arc::downgrade(&host), lost));
         (host, event_rx)
@@ -426,6 +432,7 @@ impl Host for LinuxHost {
     async fn announce(&self, assignment: &Arc<Assignment>) {
         self.drivers.dns.update(&assignment.networks).await;
         self.announced_tx.send_replace(assignment.clone());
+        self.follow_assignment();
     }
 }
 

@@ -14,7 +14,7 @@
 //! and a container that drops such packets itself looks unreachable.
 //!
 //! No container is moved because of a failed probe, since the probe does not show which of the two
-//! nodes is at fault.
+//! nodes is at fault. The load balancers avoid the peer, though.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -47,7 +47,7 @@ const RETRIES_PER_ROUND: usize = PEERS_PER_ROUND / 2;
 const UNREACHABLE_AFTER: u32 = 3;
 /// The discard port (RFC 863). No program listens there, so the kernel itself refuses the
 /// connection.
-const DISCARD_PORT: u16 = 9;
+pub(super) const DISCARD_PORT: u16 = 9;
 
 /// One connection attempt: from a container here to an address on another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -161,6 +161,8 @@ pub struct ProbeChannels {
     pub manager_link_rx: watch::Receiver<ManagerLink>,
     pub report_tx: mpsc::Sender<SessionReport>,
     pub containers: Arc<Containers>,
+    /// The tunnel addresses of the unreachable peers, for [`peers`](super::peers).
+    pub broken_tunnels_tx: watch::Sender<BTreeSet<IpAddr>>,
 }
 
 /// Probes peers until the node loop has ended, and reports changes of the set of unreachable ones.
@@ -176,6 +178,7 @@ pub async fn run(mut channels: ProbeChannels) {
                 return;
             },
         }
+        (channels.broken_tunnels_tx).send_replace(health.unreachable_peers());
         let ManagerLink::Connected { session } = *channels.manager_link_rx.borrow_and_update()
         else {
             continue;

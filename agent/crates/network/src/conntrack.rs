@@ -17,6 +17,7 @@ use nix::sys::socket::{MsgFlags, recv, send};
 use wharfie_sys::nfnetlink::{attribute, find, nested, open, request, split_message};
 
 mod draining;
+mod tickle;
 
 const SUBSYSTEM_CONNTRACK: u16 = 1 << 8;
 const MESSAGE_NEW: u16 = SUBSYSTEM_CONNTRACK;
@@ -46,6 +47,10 @@ const PROTOCOL_SOURCE: u16 = 2;
 const PROTOCOL_TARGET: u16 = 3;
 
 const UDP: u8 = 17;
+/// The bit of an entry's status that says that the other side has responded (`nf_conntrack_common.h`).
+const SEEN_REPLY: u32 = 1 << 1;
+/// The states of a connection whose client may be waiting: established, and closed for sending.
+const TCP_WAITING: [u8; 3] = [3, 4, 5];
 /// The state of a connection that both sides have closed (`nf_conntrack_tcp.h`).
 const TCP_TIME_WAIT: u8 = 7;
 
@@ -75,9 +80,26 @@ pub(super) struct Flow {
 /// entries expire once their flows are idle.
 ///
 /// May take 10 ms or more, because the kernel walks its whole table. Returns immediately if the
-/// namespace has no entries.
+/// namespace has no entries. The clients of open, redirected connections get a reset: see [`tickle`].
 pub(super) fn delete_flows(is_stale: impl Fn(&Flow) -> bool) {
-    change_stale(FlowKind::All, is_stale, Entry::delete_request);
+    let deleted = change_stale(FlowKind::All, is_stale, Entry::delete_request);
+    for Entry { flow, .. } in deleted.iter().filter(|entry| entry.is_waiting) {
+        if flow.destination != flow.reply_source
+            && let Err(error) = tickle::send(flow.destination, flow.source)
+        {
+            tracing::debug!(%error, client = %flow.source, "cannot reset a connection");
+        }
+    }
+}
+
+/// Like [`delete_flows`], but only for flows that have had no reply, and so lose nothing.
+pub(super) fn delete_unanswered_flows(is_stale: impl Fn(&Flow) -> bool) {
+    change_stale(FlowKind::All, is_stale, |entry| {
+        match entry.status & SEEN_REPLY {
+            0 => entry.delete_request(),
+            _ => Vec::new(),
+        }
+    });
 }
 
 /// Like [`delete_flows`], but for UDP flows whose container may still reply. See [`draining`].
@@ -132,13 +154,17 @@ fn is_empty() -> bool {
     count.is_ok_and(|count| count.trim() == "0")
 }
 
-/// Sends `requests` for each stale entry.
-fn change_stale(kind: FlowKind, is_stale: impl Fn(&Flow) -> bool, requests: fn(&Entry) -> Vec<u8>) {
+/// Sends `requests` for each stale entry, and returns those entries.
+fn change_stale(
+    kind: FlowKind,
+    is_stale: impl Fn(&Flow) -> bool,
+    requests: fn(&Entry) -> Vec<u8>,
+) -> Vec<Entry> {
+    let mut stale = Vec::new();
     if is_empty() {
-        return;
+        return stale;
     }
     let changed = open().and_then(|socket| {
-        let mut stale = Vec::new();
         for family in [libc::AF_INET, libc::AF_INET6] {
             let query = dump_request(kind, family as u8);
             send(socket.as_raw_fd(), &query, MsgFlags::empty())?;
@@ -154,6 +180,7 @@ fn change_stale(kind: FlowKind, is_stale: impl Fn(&Flow) -> bool, requests: fn(&
     if let Err(error) = changed {
         tracing::warn!(%error, "cannot delete conntrack entries: their flows keep their old destinations until they are idle");
     }
+    stale
 }
 
 /// Reads the responses to the requests for one entry. The kernel has handled them by the time `send` returns, and
@@ -197,6 +224,8 @@ struct Entry {
     mark: Option<Vec<u8>>,
     /// `IPS_*` of `nf_conntrack_common.h`.
     status: u32,
+    /// Whether this is a TCP connection whose client may be waiting for data.
+    is_waiting: bool,
 }
 
 impl Entry {
@@ -279,6 +308,7 @@ fn read(body: &[u8]) -> Option<Entry> {
         id: find(attributes, ID)?.to_vec(),
         mark: find(attributes, MARK).map(<[u8]>::to_vec),
         status: status.copied().map_or(0, u32::from_be_bytes),
+        is_waiting: state.is_some_and(|state| TCP_WAITING.contains(state)),
     })
 }
 
@@ -354,6 +384,7 @@ pub(super) mod tests {
             id: vec![1, 2, 3, 4],
             mark: None,
             status: 0,
+            is_waiting: false,
         };
         assert_eq!(read(&entry), Some(expected));
         let with_state = |state: u8| {

@@ -29,6 +29,7 @@
 //! | [`loopback_proxy`] | userland proxy for what the kernel cannot redirect: `::1`, and IPv6 to IPv4 |
 //! | [`ingress`] | ports that every node serves for a service |
 //! | [`balance`], [`host_balance`] | virtual addresses of services, in containers (pure) and on the host |
+//! | [`unreachable`](mod@unreachable), [`conntrack`] | ends the connections to containers that are gone, or whose host is dead |
 //! | [`uplink`] | MTU of the host's default route, and of the interface that carries the tunnels |
 //! | [`probe`], [`sysctl`] | kernel features, and network settings under `/proc/sys` |
 //! | [`traffic`] | the bytes that containers have received and sent |
@@ -88,6 +89,7 @@ pub use probe::{InterfaceKind, preserves_client_ip, supports_interface};
 pub use progress::{NetworkChange, NetworkChangeError};
 pub use sysctl::has_ipv6;
 pub use traffic::ContainerTraffic;
+pub use unreachable::{Frontend, UnreachableBackends};
 
 use balance::Balanced;
 use bound_port::host_addresses;
@@ -134,6 +136,7 @@ mod source_route;
 mod sysctl;
 mod table_monitor;
 mod traffic;
+mod unreachable;
 mod uplink;
 pub mod wireguard;
 

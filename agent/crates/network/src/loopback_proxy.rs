@@ -13,8 +13,9 @@
 //! browser ── [2001:db8::1]:8080 ─► proxy ──► 10.1.0.2:80 container without IPv6
 //! ```
 
+use std::collections::BTreeSet;
 use std::io;
-use std::net::{SocketAddr, TcpListener as BlockingListener};
+use std::net::{IpAddr, SocketAddr, TcpListener as BlockingListener};
 use std::os::fd::OwnedFd;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -43,6 +44,15 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Connection budget shared by all ports, because the proxy is reachable by untrusted clients and
 /// shares the node process's file descriptors.
 static CONNECTIONS: LazyLock<ConnectionPermits> = LazyLock::new(permits);
+
+/// The containers whose host is dead, for all ports.
+static DEAD_TARGETS: LazyLock<watch::Sender<BTreeSet<IpAddr>>> =
+    LazyLock::new(watch::Sender::default);
+
+/// Resets the connections to these containers.
+pub(super) fn set_dead_targets(targets: BTreeSet<IpAddr>) {
+    DEAD_TARGETS.send_replace(targets);
+}
 
 /// Proxies the connections of one port until it is dropped.
 pub(super) struct LoopbackProxy {
@@ -122,11 +132,21 @@ async fn serve(listener: TcpListener, targets: watch::Receiver<Vec<SocketAddr>>)
     listener::serve(&listener, &CONNECTIONS, handler).await;
 }
 
-/// Copies in both directions until both sides have closed the connection, or one fails.
 async fn forward(mut client: TcpStream, target: SocketAddr) {
+    let mut dead = DEAD_TARGETS.subscribe();
+    tokio::select! {
+        () = relay(&mut client, target) => return,
+        _ = dead.wait_for(|dead| dead.contains(&target.ip())) => {}
+    }
+    // The connection is closed either way.
+    let _ = client.set_zero_linger();
+}
+
+/// Copies in both directions until both sides have closed the connection, or one fails.
+async fn relay(client: &mut TcpStream, target: SocketAddr) {
     match timeout(CONNECT_TIMEOUT, TcpStream::connect(target)).await {
         Ok(Ok(mut server)) => {
-            let _ = copy_bidirectional(&mut client, &mut server).await;
+            let _ = copy_bidirectional(client, &mut server).await;
         }
         Ok(Err(error)) => {
             tracing::debug!(address = %target, %error, "cannot connect to the container of a published port")

@@ -19,7 +19,8 @@ use std::net::{IpAddr, SocketAddr};
 use wharfie_sys::nfnetlink::{attribute, nested, request};
 
 use super::{
-    Entry, Flow, MARK, MESSAGE_NEW, STATUS, TIMEOUT, TUPLE_ORIGINAL, TUPLE_REPLY, udp_tuple,
+    Entry, Flow, MARK, MESSAGE_NEW, SEEN_REPLY, STATUS, TIMEOUT, TUPLE_ORIGINAL, TUPLE_REPLY,
+    udp_tuple,
 };
 
 /// The lifetime of a copy, the same as the default `drain_timeout`. Replies do not extend it.
@@ -33,7 +34,6 @@ const NAT_PROTOCOL: u16 = 3;
 const NAT_V6_ADDRESS: u16 = 4;
 const NAT_PORT: u16 = 1;
 
-const SEEN_REPLY: u32 = 1 << 1;
 const CONFIRMED: u32 = 1 << 3;
 /// No packet sets this bit, so it distinguishes a copy from other entries.
 const FIXED_TIMEOUT: u32 = 1 << 10;

@@ -1,0 +1,95 @@
+//! Takes the containers that this node cannot reach out of its load balancers. Does no I/O.
+//!
+//! A load balancer never loses all of its containers. Where there is no other replica, a client is
+//! better off waiting for a link that may return, until the managers replace the container.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use wharfie_model::assignment::{Assignment, PeerState};
+use wharfie_network::{Frontend, UnreachableBackends};
+
+/// What this node's load balancers apply.
+#[derive(Debug, Default)]
+pub(super) struct Routing {
+    pub(super) assignment: Arc<Assignment>,
+    pub(super) unreachable: Arc<UnreachableBackends>,
+}
+
+impl Routing {
+    pub(super) fn of(mut assignment: Arc<Assignment>, states: BTreeMap<IpAddr, PeerState>) -> Self {
+        let mut last_resorts = BTreeSet::new();
+        if !states.is_empty() {
+            last_resorts = remove_unreachable(Arc::make_mut(&mut assignment), &states);
+        }
+        let unreachable = Arc::new(UnreachableBackends {
+            states,
+            last_resorts,
+        });
+        Self {
+            assignment,
+            unreachable,
+        }
+    }
+}
+
+/// Returns the unreachable containers that stay behind a virtual IP or a published port.
+fn remove_unreachable(
+    assignment: &mut Assignment,
+    states: &BTreeMap<IpAddr, PeerState>,
+) -> BTreeSet<(Frontend, IpAddr)> {
+    let mut last_resorts = BTreeSet::new();
+    let mut filter = |frontend: Frontend, backends: &mut Vec<IpAddr>| {
+        keep_reachable(backends, |address| *address, states);
+        let kept = backends.iter().filter(|it| states.contains_key(it));
+        last_resorts.extend(kept.map(|address| (frontend, *address)));
+    };
+    let networks = assignment.networks.iter_mut();
+    for service in networks.flat_map(|network| &mut network.virtual_addresses) {
+        filter(Frontend::Address(service.address), &mut service.backends);
+    }
+    for port in &mut assignment.published {
+        filter(Frontend::Port(port.port), &mut port.backends);
+        port.other_backends.retain(|it| !states.contains_key(it));
+    }
+    let http = &mut assignment.http;
+    http.unreachable = states.clone();
+    for route in &mut http.routes {
+        keep_reachable(&mut route.backends, SocketAddr::ip, states);
+        for backend in &route.backends {
+            http.unreachable.remove(&backend.ip());
+        }
+    }
+    last_resorts
+}
+
+fn keep_reachable<T>(
+    backends: &mut Vec<T>,
+    address: impl Fn(&T) -> IpAddr,
+    states: &BTreeMap<IpAddr, PeerState>,
+) {
+    let is_reachable = |backend: &T| !states.contains_key(&address(backend));
+    if backends.iter().any(is_reachable) {
+        backends.retain(is_reachable);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_load_balancer_never_loses_all_of_its_containers() {
+        let address = |number: &u8| IpAddr::from([10, 0, 0, *number]);
+        let left = |silent: &[u8]| {
+            let states = silent.iter().map(|it| (address(it), PeerState::Dead));
+            let mut backends = vec![1, 2, 3];
+            keep_reachable(&mut backends, address, &states.collect());
+            backends
+        };
+        assert_eq!(left(&[2]), [1, 3]);
+        assert_eq!(left(&[1, 2]), [3]);
+        assert_eq!(left(&[1, 2, 3]), [1, 2, 3]);
+    }
+}
