@@ -3,9 +3,9 @@
 #
 #   tests/install.sh [soak]      with `soak`, also what only a soak needs
 #
-# Docker is unpacked into target/docker instead of being installed, because its package would start a service and
-# change the machine's firewall. Docker Compose comes from conda-forge. Without micromamba, the tests that need it are
-# skipped, and say so.
+# Docker and Knot DNS are unpacked into target/ instead of being installed, because their packages would start services,
+# and Docker would change the machine's firewall. Docker Compose comes from conda-forge. Without micromamba, the tests
+# that need it are skipped, and say so.
 set -eu
 cd "$(dirname "$0")/.."
 
@@ -41,6 +41,20 @@ unpack_docker() {
     touch "$folder/complete"
 }
 
+unpack_knot() {
+    folder=target/knot
+    # The folder may have outlived the libraries.
+    ! "$folder/usr/sbin/knotd" --version >/dev/null 2>&1 || return 0
+    rm -rf "$folder"
+    mkdir -p "$folder"
+    apt-get update -q
+    (cd "$folder" && apt-get -o APT::Sandbox::User=root download -q knot)
+    DEBIAN_FRONTEND=noninteractive apt-get -o DPkg::Lock::Timeout=300 satisfy -y -q --no-install-recommends \
+        "$(dpkg-deb -f "$folder"/knot_*.deb Depends)"
+    dpkg-deb -x "$folder"/knot_*.deb "$folder"
+    rm "$folder"/knot_*.deb
+}
+
 install_docker_compose() {
     folder=$PWD/target/conda
     [ ! -x "$folder/bin/docker-buildx" ] || return 0
@@ -55,6 +69,7 @@ install_docker_compose() {
 
 install_packages "$@"
 unpack_docker
+unpack_knot
 [ -n "${DOCKER_COMPOSE:-}" ] || install_docker_compose
 mkdir -p target/images
 WHARFIE_IMPORT=no flock target/images/lock examples/images.sh

@@ -43,6 +43,7 @@ impl Daemon for LinuxDaemon {
             remote.files.check()?;
         }
         check_keys(&config.image_policy)?;
+        config.acme.check_files()?;
         if let Some(registry) = &config.registry {
             registry::check(registry)?;
         }
@@ -120,8 +121,10 @@ fn config(options: DaemonOptions) -> Result<DaemonConfig, CliError> {
                 .get("challenge")
                 .map(|kind| match kind.as_str() {
                     "tls-alpn-01" => ChallengeKind::TlsAlpn,
+                    "dns-01" => ChallengeKind::Dns,
                     _ => ChallengeKind::Http,
                 }),
+            dns: settings.acme_dns,
         },
         address_pools: settings.address_pools,
         metrics: settings.metrics,

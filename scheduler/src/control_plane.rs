@@ -1001,6 +1001,12 @@ fn dispatch(draft: &mut Draft<'_>, command: Command) -> Result<Reply, CommandErr
             draft.push(Change::RemoveCertificate(host));
             Ok(Reply::Done)
         }
+        Command::CreateLocalAuthority { authority } => {
+            if draft.state().local_authority.is_none() {
+                draft.push(Change::SetLocalAuthority(Arc::new(authority)));
+            }
+            Ok(Reply::Done)
+        }
         Command::SetAcmeAccount { account } => {
             draft.push(Change::SetAcmeAccount(Arc::new(account)));
             Ok(Reply::Done)

@@ -30,7 +30,7 @@ use wharfie_model::cluster::Cluster;
 use wharfie_model::content::StoredContent;
 use wharfie_model::data::DataRecord;
 use wharfie_model::deployment::Deployment;
-use wharfie_model::http_route::{AcmeAccount, HostCertificate};
+use wharfie_model::http_route::{AcmeAccount, HostCertificate, LocalAuthority};
 use wharfie_model::id::{ContainerId, NetworkId, NodeId, ServiceId, TaskId};
 use wharfie_model::network::Network;
 use wharfie_model::node::{Node, NodeState};
@@ -100,10 +100,13 @@ pub struct State {
     pub configs: Table<String, StoredContent>,
     /// By [`Deployment::key`].
     pub deployments: Table<String, Deployment>,
-    /// HTTP ingress certificates from ACME authorities, by domain.
+    /// HTTP ingress certificates from authorities, by domain.
     pub certificates: Table<String, HostCertificate>,
     /// By URL of the authority's directory.
     pub acme_accounts: Table<String, AcmeAccount>,
+    /// Created for the first domain that needs it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub local_authority: Option<Arc<LocalAuthority>>,
     pub ui_access: Arc<UiAccess>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub repository: Option<Arc<Repository>>,
@@ -395,6 +398,7 @@ impl State {
             Change::SetAcmeAccount(row) => {
                 set(&mut self.acme_accounts, row.directory.clone(), row);
             }
+            Change::SetLocalAuthority(row) => self.local_authority = Some(row.clone()),
             Change::SetUiAccess(row) => self.ui_access = row.clone(),
             Change::SetRepository(row) => self.repository.clone_from(row),
             Change::SetPlugin(row) => {

@@ -18,7 +18,6 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use wharfie_model::data::Data;
-use wharfie_model::http_route::RouteTls;
 use wharfie_model::id::{ContainerId, NodeId};
 use wharfie_model::node::{Node, NodeState};
 use wharfie_model::node_health::UnpublishedPort;
@@ -218,7 +217,7 @@ fn warnings(state: &State, service: &Service) -> Vec<String> {
         .collect();
     let routes = service.spec.routes.iter();
     let hosts: BTreeSet<&String> = routes
-        .filter(|route| route.tls == RouteTls::Acme)
+        .filter(|route| route.tls.issuance().is_some())
         .map(|route| &route.host)
         .collect();
     let certificates = hosts.into_iter().filter_map(|host| {

@@ -259,11 +259,11 @@ fn every_node_serves_containers_on_other_nodes() {
 }
 
 /// Let's Encrypt's test server.
-struct Authority(Child);
+pub(crate) struct Authority(Child);
 
 impl Authority {
     /// Starts the server, which resolves names through the host's own name server.
-    fn start(host: &Host) -> Self {
+    pub(crate) fn start(host: &Host) -> Self {
         let directory = host.path("");
         let directory = directory.display();
         host.shell(&format!(

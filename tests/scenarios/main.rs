@@ -18,6 +18,7 @@ mod build_layers;
 mod build_outputs;
 mod build_sources;
 mod ca_rotation;
+mod certificates;
 mod clients;
 mod commands;
 mod complete_output;

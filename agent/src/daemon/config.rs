@@ -71,6 +71,7 @@ impl DaemonConfig {
         NodeDescription {
             address_pools: self.address_pools.clone(),
             ui_url: ui_url.unwrap_or_default(),
+            has_dns_provider: self.acme.dns.is_some(),
             ..detected
         }
     }

@@ -123,6 +123,7 @@ impl DirtyNodes {
             | Change::SetDeployment(_)
             | Change::RemoveDeployment(_)
             | Change::SetAcmeAccount(_)
+            | Change::SetLocalAuthority(_)
             | Change::SetRepository(_)
             | Change::SetUiAccess(_) => {}
         }

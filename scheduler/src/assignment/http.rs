@@ -32,11 +32,11 @@ pub(super) fn ingress<'a>(
     });
     (http.routes).dedup_by(|one, other| one.host == other.host && one.path == other.path);
     // A certificate that no route uses is not renewed; it is only kept for a later deployment.
-    let has_route = |host: &str, https| {
-        (http.routes.iter()).any(|route| route.host == host && route.https == https)
-    };
+    let is_issued = |https| matches!(https, HttpsPolicy::WhenCertified | HttpsPolicy::Required);
+    let has_route =
+        |host: &str| (http.routes.iter()).any(|route| route.host == host && is_issued(route.https));
     for certificate in issued {
-        if !has_route(&certificate.host, HttpsPolicy::WhenCertified) {
+        if !has_route(&certificate.host) {
             continue;
         }
         let is_given = (http.certificates.iter()).any(|given| given.host == certificate.host);
@@ -54,6 +54,7 @@ pub(super) fn ingress<'a>(
                 ChallengeKind::TlsAlpn => {
                     http.tls_challenges.insert(certificate.host.clone(), answer)
                 }
+                ChallengeKind::Dns => None,
             };
         }
     }
@@ -79,6 +80,7 @@ pub(super) fn route(
         https: match &route.tls {
             RouteTls::Off => HttpsPolicy::Never,
             RouteTls::Acme => HttpsPolicy::WhenCertified,
+            RouteTls::AcmeDns | RouteTls::Internal => HttpsPolicy::Required,
             RouteTls::Secrets { .. } => HttpsPolicy::Always,
         },
         backends,

@@ -11,7 +11,7 @@ use wharfie_model::backup::{BackupStep, LocalSnapshot, Repository, SnapshotMark}
 use wharfie_model::cluster::{CertificateAuthority, Cluster, Secret};
 use wharfie_model::content::ContentSpec;
 use wharfie_model::data::Data;
-use wharfie_model::http_route::{AcmeAccount, HostCertificate};
+use wharfie_model::http_route::{AcmeAccount, HostCertificate, LocalAuthority};
 use wharfie_model::id::{ContainerId, NetworkId, NodeId};
 use wharfie_model::image::ImagePin;
 use wharfie_model::network::NetworkSpec;
@@ -355,6 +355,10 @@ pub enum Command {
     },
     SetAcmeAccount {
         account: AcmeAccount,
+    },
+    /// Has no effect if the cluster has a local authority, since clients may already trust that one.
+    CreateLocalAuthority {
+        authority: LocalAuthority,
     },
     /// A node has a new address.
     SetNodeAddress {

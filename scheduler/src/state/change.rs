@@ -12,7 +12,7 @@ use wharfie_model::cluster::Cluster;
 use wharfie_model::content::StoredContent;
 use wharfie_model::data::DataRecord;
 use wharfie_model::deployment::Deployment;
-use wharfie_model::http_route::{AcmeAccount, HostCertificate};
+use wharfie_model::http_route::{AcmeAccount, HostCertificate, LocalAuthority};
 use wharfie_model::id::{ContainerId, NetworkId, NodeId, ServiceId, TaskId};
 use wharfie_model::network::Network;
 use wharfie_model::node::Node;
@@ -79,6 +79,7 @@ pub enum Change {
     /// Removes a certificate, by domain.
     RemoveCertificate(String),
     SetAcmeAccount(Arc<AcmeAccount>),
+    SetLocalAuthority(Arc<LocalAuthority>),
     SetUiAccess(Arc<UiAccess>),
     SetRepository(Option<Arc<Repository>>),
     SetPlugin(Arc<Plugin>),

@@ -53,7 +53,9 @@ impl ServiceDetails {
 fn url(route: &HttpRoute) -> String {
     let scheme = match route.tls {
         RouteTls::Off => "http",
-        RouteTls::Acme | RouteTls::Secrets { .. } => "https",
+        RouteTls::Acme | RouteTls::AcmeDns | RouteTls::Internal | RouteTls::Secrets { .. } => {
+            "https"
+        }
     };
     format!("{scheme}://{}{}", route.host, route.path)
 }

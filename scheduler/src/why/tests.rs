@@ -1,4 +1,6 @@
-use wharfie_model::http_route::{AcmeFailure, BackendProtocol, HostCertificate, HttpRoute};
+use wharfie_model::http_route::{
+    AcmeFailure, BackendProtocol, HostCertificate, HttpRoute, Issuance, RouteTls,
+};
 use wharfie_model::node::NodeDescription;
 
 use super::*;
@@ -166,6 +168,7 @@ fn says_why_a_domain_has_no_certificate() {
             reason: "the name has no address in DNS".into(),
             attempts: 1,
             retry_at: Timestamp::EPOCH,
+            issuance: Issuance::Acme,
         }),
         ..HostCertificate::default()
     });

@@ -11,7 +11,8 @@ use super::{listeners, peers, registry, session};
 use crate::support::root;
 
 /// The files that bind a socket only to send from it, or to hear from the kernel.
-const CLIENTS: [&str; 6] = [
+const CLIENTS: [&str; 7] = [
+    "cluster/src/acme/dns/exchange.rs",
     "dns/src/upstream.rs",
     "network/src/loopback_proxy/udp.rs",
     "network/src/repair.rs",

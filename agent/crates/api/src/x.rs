@@ -10,6 +10,7 @@ pub(crate) mod cluster_backup;
 pub(crate) mod delivery;
 pub(crate) mod deploy;
 mod deploy_check;
+mod dns_provider;
 mod exposed_port;
 mod former;
 mod history;

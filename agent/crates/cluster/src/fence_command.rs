@@ -1,20 +1,18 @@
 //! Runs the cluster's fence command on the leader, for each lost node whose leases have expired.
 
-use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use nix::sys::signal::{Signal, killpg};
-use nix::unistd::Pid;
 use scheduler::control_plane::Command;
 use scheduler::reconcile::fencing;
 use scheduler::state::State;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tracing::{info, warn};
 use wharfie_model::fencing::Fence;
 use wharfie_model::node::Node;
 
+use crate::external_command;
 use crate::manager::ManagerHandle;
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
@@ -75,38 +73,14 @@ async fn fence(manager: &ManagerHandle, node: &Node, line: &str) {
 }
 
 async fn execute(node: &Node, line: &str) -> Result<(), String> {
-    let child = tokio::process::Command::new("/bin/sh")
+    let mut command = tokio::process::Command::new("/bin/sh");
+    command
         .args(["-c", line])
         .env("WHARFIE_NODE_ID", node.id.as_str())
         .env("WHARFIE_NODE_NAME", node.name())
         .envs(
             node.address
                 .map(|it| ("WHARFIE_NODE_ADDRESS", it.ip().to_string())),
-        )
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(Stdio::piped())
-        .process_group(0)
-        .kill_on_drop(true)
-        .spawn()
-        .map_err(|error| format!("cannot run /bin/sh: {error}"))?;
-    let group = child.id().map(|pid| Pid::from_raw(pid.cast_signed()));
-    let Ok(output) = timeout(COMMAND_TIMEOUT, child.wait_with_output()).await else {
-        // Fails if all of its processes have just exited.
-        let _ = group.map(|group| killpg(group, Signal::SIGKILL));
-        return Err(format!(
-            "it did not finish within {} seconds",
-            COMMAND_TIMEOUT.as_secs()
-        ));
-    };
-    let output = output.map_err(|error| error.to_string())?;
-    match String::from_utf8_lossy(&output.stderr)
-        .trim()
-        .lines()
-        .next_back()
-    {
-        _ if output.status.success() => Ok(()),
-        Some(line) => Err(format!("{line:.200} ({})", output.status)),
-        None => Err(output.status.to_string()),
-    }
+        );
+    external_command::run(command, COMMAND_TIMEOUT).await
 }

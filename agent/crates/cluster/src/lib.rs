@@ -40,6 +40,7 @@ pub mod autolock;
 pub mod ca_rotation;
 mod certificate_renewal;
 mod error;
+mod external_command;
 pub mod fence_command;
 pub mod identity;
 pub mod info;

@@ -152,6 +152,7 @@ pub fn detect(
         address_pools: Vec::new(),
         ca: String::new(),
         ui_url: String::new(),
+        has_dns_provider: false,
         wireguard_key: String::new(),
         supports_failover: true,
         supports_prefetch: true,

@@ -151,7 +151,7 @@ impl RouteTable {
         match route.https {
             HttpsPolicy::Never => false,
             HttpsPolicy::WhenCertified => self.certificate(host).is_some(),
-            HttpsPolicy::Always => true,
+            HttpsPolicy::Always | HttpsPolicy::Required => true,
         }
     }
 

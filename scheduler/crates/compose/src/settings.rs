@@ -6,6 +6,7 @@
 //!
 //! Source: dockerd(8), "Daemon configuration file".
 
+mod acme_dns;
 mod image_gc;
 mod ui;
 
@@ -16,6 +17,7 @@ use std::time::Duration;
 
 use ipnet::{IpNet, Ipv4Net};
 use wharfie_model::container::{ContainerDefaults, LogDriver, Logging, Ulimit};
+use wharfie_model::dns_challenge::DnsSettings;
 use wharfie_model::image::registry_of;
 use wharfie_model::log_driver;
 use wharfie_model::node::AddressPool;
@@ -63,6 +65,8 @@ pub struct NodeSettings {
     pub generic_resources: Vec<String>,
     /// The certificate authority for domain certificates: `directory`, `ca`, `email`.
     pub acme: BTreeMap<String, String>,
+    /// How this manager publishes the records of `dns-01` challenges.
+    pub acme_dns: Option<DnsSettings>,
     pub address_pools: Vec<AddressPool>,
     /// Default MTU in bytes, for networks that do not set one.
     pub mtu: Option<u32>,
@@ -211,11 +215,12 @@ static SETTINGS: &[Attribute] = &[
             supported(
                 "challenge",
                 &Schema::OneOf {
-                    values: &["http-01", "tls-alpn-01"],
-                    unsupported: &["dns-01"],
+                    values: &["http-01", "tls-alpn-01", "dns-01"],
+                    unsupported: &[],
                 },
             ),
             supported("directory", &Schema::Text),
+            supported("dns", &acme_dns::DNS),
             supported("email", &Schema::Text),
         ]),
     ),
@@ -405,6 +410,7 @@ impl Reader<'_> {
             labels: pairs(file, "labels"),
             generic_resources: texts(file, "node-generic-resources"),
             acme: pairs(file, "acme"),
+            acme_dns: self.acme_dns(file),
             address_pools: self.pools(file),
             mtu: self.mtu(file),
             ui: self.ui(file),

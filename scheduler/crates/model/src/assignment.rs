@@ -403,6 +403,8 @@ pub enum HttpsPolicy {
     WhenCertified,
     /// Always, because the user supplied a certificate.
     Always,
+    /// Always, even before an authority has issued the certificate, so that the route fails closed.
+    Required,
 }
 
 /// The certificate for a domain.

@@ -5,13 +5,14 @@
 //! ```
 //!
 //! Every node serves every domain on ports 80 and 443. Certificates come from an ACME certificate
-//! authority, or from the stack's secrets.
+//! authority, from the cluster's local one, or from the stack's secrets.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
 use super::cluster::Secret;
+use super::dns_challenge::ChallengeRecord;
 use super::time::Timestamp;
 
 /// The host ports of the HTTP ingress: HTTP and HTTPS.
@@ -56,8 +57,34 @@ pub enum RouteTls {
     Off,
     /// An ACME certificate authority.
     Acme,
+    /// An ACME certificate authority that validates the domain through a DNS record.
+    AcmeDns,
+    /// The cluster's local certificate authority.
+    Internal,
     /// Secrets in PEM format, by final name.
     Secrets { certificate: String, key: String },
+}
+
+impl RouteTls {
+    /// Returns how the cluster obtains the certificate, or `None` if it does not.
+    pub fn issuance(&self) -> Option<Issuance> {
+        match self {
+            Self::Acme => Some(Issuance::Acme),
+            Self::AcmeDns => Some(Issuance::AcmeDns),
+            Self::Internal => Some(Issuance::Local),
+            Self::Off | Self::Secrets { .. } => None,
+        }
+    }
+}
+
+/// How the cluster obtains a certificate. If the routes of a domain differ, the last of these applies.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Issuance {
+    #[default]
+    Acme,
+    AcmeDns,
+    Local,
 }
 
 /// `app.example.com/api to port 8000, tls: acme`
@@ -66,6 +93,8 @@ impl fmt::Display for HttpRoute {
         let tls = match &self.tls {
             RouteTls::Off => "off",
             RouteTls::Acme => "acme",
+            RouteTls::AcmeDns => "dns-01",
+            RouteTls::Internal => "internal",
             RouteTls::Secrets { certificate, .. } => certificate,
         };
         let path = self.path.trim_end_matches('/');
@@ -83,7 +112,7 @@ impl HttpRoute {
     pub fn secrets(&self) -> impl Iterator<Item = &String> {
         let names = match &self.tls {
             RouteTls::Secrets { certificate, key } => Some([certificate, key]),
-            RouteTls::Off | RouteTls::Acme => None,
+            RouteTls::Off | RouteTls::Acme | RouteTls::AcmeDns | RouteTls::Internal => None,
         };
         names.into_iter().flatten()
     }
@@ -96,7 +125,7 @@ pub fn wildcard(host: &str) -> Option<String> {
     Some(format!("*.{domain}"))
 }
 
-/// A domain's certificate issued by an ACME authority, or the attempt to obtain one.
+/// A domain's certificate issued by an authority, or the attempt to obtain one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HostCertificate {
@@ -110,11 +139,15 @@ pub struct HostCertificate {
     /// The challenge that every node responds to while the authority validates the domain.
     pub challenge: Option<AcmeChallenge>,
     pub failure: Option<AcmeFailure>,
+    /// Whether the cluster's local authority issued the chain.
+    pub is_local: bool,
+    /// The DNS records that orders may have created, and that the leader has yet to remove.
+    pub dns_records: Vec<ChallengeRecord>,
 }
 
 /// How an authority validates that a domain points to this cluster.
 ///
-/// Source: RFC 8555, section 8.3, and RFC 8737.
+/// Source: RFC 8555, sections 8.3 and 8.4, and RFC 8737.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ChallengeKind {
@@ -123,6 +156,8 @@ pub enum ChallengeKind {
     Http,
     /// `tls-alpn-01`: a certificate on port 443.
     TlsAlpn,
+    /// `dns-01`: a TXT record.
+    Dns,
 }
 
 /// An authority's challenge, with its response.
@@ -141,6 +176,22 @@ pub struct AcmeFailure {
     /// Consecutive failures.
     pub attempts: u32,
     pub retry_at: Timestamp,
+    #[serde(default)]
+    pub issuance: Issuance,
+}
+
+/// The only domains that the local authority can issue certificates for.
+///
+/// Source: RFC 6761, and ICANN's reservation of `internal`.
+pub const LOCAL_DOMAINS: [&str; 2] = ["localhost", "internal"];
+
+/// The cluster's authority for [`LOCAL_DOMAINS`]. It is unrelated to the CA of the nodes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LocalAuthority {
+    /// The root certificate in PEM format.
+    pub certificate: String,
+    /// Private key in PEM format (PKCS #8).
+    pub key: Secret,
 }
 
 /// The cluster's account with a certificate authority.

@@ -28,6 +28,7 @@ pub mod data;
 pub mod dependency;
 pub mod deployment;
 pub mod device_request;
+pub mod dns_challenge;
 pub mod execution;
 pub mod fencing;
 pub mod go_template;

@@ -51,6 +51,9 @@ pub struct NodeDescription {
     /// Whether the node's release can pull images ahead of a deployment, and report its disk usage.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub supports_prefetch: bool,
+    /// Whether the node's settings let it publish the DNS records that certificate authorities ask for.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_dns_provider: bool,
 }
 
 /// Subnets with a prefix length of `size` within `base`.

@@ -11,6 +11,9 @@ pub struct IngressStatus {
     pub routes: Vec<RouteStatus>,
     /// Reasons why this node cannot serve the domains, as sentences.
     pub problems: Vec<String>,
+    /// The root certificate of the cluster's local authority in PEM format, once a domain has needed it.
+    #[serde(default)]
+    pub local_root: Option<String>,
 }
 
 /// A domain and its service.
@@ -52,6 +55,10 @@ pub enum CertificateStatus {
     },
     Pending,
     Valid {
+        not_after: Timestamp,
+    },
+    /// A certificate from the cluster's local authority.
+    Local {
         not_after: Timestamp,
     },
     Failed {

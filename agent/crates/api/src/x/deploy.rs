@@ -97,6 +97,7 @@ impl Prepared {
         host_paths::drop_needless_copies(&state, &mut stack, &survey);
         warnings.extend(unowned_volumes(&state, &stack, &selected));
         warnings.extend(deploy_check::misnamed_certificates(&stack, &selected));
+        warnings.extend(super::dns_provider::check(&state, &stack, &selected)?);
         warnings.extend(drop_unpublished_ports(&mut stack, &state));
         bind_ports(&state, &mut stack);
         deploy_check::check(context, &stack, &selected, &options.scale).await?;

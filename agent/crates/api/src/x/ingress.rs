@@ -52,6 +52,7 @@ pub(super) async fn status(context: &Context) -> ApiResult<Json<IngressStatus>> 
     Ok(Json(IngressStatus {
         routes,
         problems: context.http_ingress.problems().await,
+        local_root: (state.local_authority.as_ref()).map(|it| it.certificate.clone()),
     }))
 }
 
@@ -92,7 +93,7 @@ fn warnings(state: &State, stack: &str, now: Timestamp) -> Vec<String> {
                 CertificateStatus::Unusable(reason) => {
                     warnings.push(format!("{name}: the certificate of {host} is unusable: {reason}"));
                 }
-                CertificateStatus::Superseded { by } if route.tls != RouteTls::Acme => warnings.push(format!(
+                CertificateStatus::Superseded { by } if route.tls.issuance().is_none() => warnings.push(format!(
                     "{name}: the certificate of {host} is not served: service {by} has another certificate for this domain, which takes precedence"
                 )),
                 _ => {}
@@ -128,7 +129,8 @@ fn certificate(state: &State, route: &HttpRoute, now: Timestamp) -> CertificateS
         RouteTls::Secrets { certificate, key } => {
             given(state, &route.host, [certificate, key], now)
         }
-        RouteTls::Acme => match served(state, &route.host) {
+        RouteTls::Acme | RouteTls::AcmeDns | RouteTls::Internal => match served(state, &route.host)
+        {
             Some((_, by)) => CertificateStatus::Superseded { by },
             None => issued(state, &route.host),
         },
@@ -168,10 +170,11 @@ fn issued(state: &State, host: &str) -> CertificateStatus {
     let Some(known) = state.certificates.get(host) else {
         return CertificateStatus::Pending;
     };
+    let not_after = known.not_after;
+    let is_valid = !known.chain.is_empty() && not_after > state.at;
     match &known.failure {
-        _ if !known.chain.is_empty() && known.not_after > state.at => CertificateStatus::Valid {
-            not_after: known.not_after,
-        },
+        _ if is_valid && known.is_local => CertificateStatus::Local { not_after },
+        _ if is_valid => CertificateStatus::Valid { not_after },
         Some(failure) => CertificateStatus::Failed {
             reason: failure.reason.clone(),
             retry_at: failure.retry_at,

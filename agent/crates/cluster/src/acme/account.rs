@@ -5,22 +5,23 @@ use scheduler::control_plane::command::Command;
 use wharfie_model::cluster::Secret;
 use wharfie_model::http_route::AcmeAccount;
 
-use super::config::AcmeConfig;
+use super::client::Client;
 use super::error::AcmeError;
-use crate::manager::ManagerHandle;
 
 /// Returns the cluster's ACME account, creating it for the first order.
-pub(super) async fn account(
-    manager: &ManagerHandle,
-    config: &AcmeConfig,
-) -> Result<Account, AcmeError> {
+pub(super) async fn account(client: &Client) -> Result<Account, AcmeError> {
+    let Client {
+        manager, config, ..
+    } = client;
     let builder = match &config.ca {
         Some(path) => Account::builder_with_root(path)?,
         None => Account::builder()?,
     };
     let public = LetsEncrypt::Production.url();
     let directory = config.directory.as_deref().unwrap_or(public).to_owned();
+    let lock = client.account_lock.lock().await;
     if let Some(known) = manager.state().acme_accounts.get(&directory) {
+        drop(lock);
         let credentials: AccountCredentials = serde_json::from_str(known.credentials.reveal())?;
         return Ok(builder.from_credentials(credentials).await?);
     }

@@ -2,7 +2,10 @@
 
 use std::path::PathBuf;
 
-use wharfie_model::http_route::ChallengeKind;
+use wharfie_model::dns_challenge::DnsSettings;
+use wharfie_model::http_route::{ChallengeKind, Issuance};
+
+use super::dns::{self, DnsError};
 
 /// The CA that issues certificates for domains.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -13,6 +16,26 @@ pub struct AcmeConfig {
     pub ca: Option<PathBuf>,
     /// Contact address for messages from the CA.
     pub email: Option<String>,
-    /// The challenge type that the CA validates domains with. `None` tries both in turn.
+    /// The challenge type that the CA validates domains with. `None` tries ports 80 and 443 in turn.
     pub challenge: Option<ChallengeKind>,
+    pub dns: Option<DnsSettings>,
+}
+
+impl AcmeConfig {
+    /// Checks the files of the DNS provider.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`DnsError`] if the key cannot be read, or the command is not executable.
+    pub fn check_files(&self) -> Result<(), DnsError> {
+        self.dns.as_ref().map_or(Ok(()), dns::check_files)
+    }
+
+    /// Returns how a certificate is obtained if its route asks for `wanted`.
+    pub(super) fn issuance(&self, wanted: Issuance) -> Issuance {
+        match (wanted, self.challenge) {
+            (Issuance::Acme, Some(ChallengeKind::Dns)) => Issuance::AcmeDns,
+            _ => wanted,
+        }
+    }
 }

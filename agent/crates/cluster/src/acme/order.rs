@@ -7,54 +7,51 @@ use instant_acme::{
     Account, AuthorizationStatus, ChallengeType, Identifier, NewOrder, Order, OrderStatus,
     RetryPolicy,
 };
-use scheduler::control_plane::command::Command;
 use tokio::time::{Instant, sleep, timeout};
-use wharfie_model::cluster::Secret;
-use wharfie_model::http_route::{AcmeChallenge, AcmeFailure, ChallengeKind, HostCertificate};
+use wharfie_model::dns_challenge::ChallengeRecord;
+use wharfie_model::http_route::{
+    AcmeChallenge, AcmeFailure, ChallengeKind, HostCertificate, Issuance,
+};
 use wharfie_sys::certificate::ACME_TLS;
-use wharfie_sys::certificate::validity;
 
 use super::account::account;
 use super::any_certificate::AnyCertificate;
-use super::config::AcmeConfig;
+use super::client::Client;
 use super::error::AcmeError;
 use super::renewal;
-use crate::manager::ManagerHandle;
 
 /// Timeout for this host to reach the domain while the challenge propagates to all nodes.
 const REACH_TIMEOUT: Duration = Duration::from_secs(10);
 const REACH_INTERVAL: Duration = Duration::from_millis(250);
+/// Limit on the remembered records of a domain, for a provider that can never remove them.
+const MAX_DNS_RECORDS: usize = 8;
 
+/// Returns the new chain and its key.
 pub(super) async fn order(
-    manager: &ManagerHandle,
-    config: &AcmeConfig,
+    client: &Client,
     known: &HostCertificate,
-) -> Result<HostCertificate, AcmeError> {
+    issuance: Issuance,
+) -> Result<(String, String), AcmeError> {
     let host = known.host.as_str();
-    if let Err(error) = tokio::net::lookup_host((host, 80)).await {
-        return Err(AcmeError::NoAddress(error));
-    }
-    let account = account(manager, config).await?;
+    let kind = if issuance == Issuance::AcmeDns {
+        ChallengeKind::Dns
+    } else {
+        if let Err(error) = tokio::net::lookup_host((host, 80)).await {
+            return Err(AcmeError::NoAddress(error));
+        }
+        (client.config.challenge).unwrap_or_else(|| next_kind(known.failure.as_ref()))
+    };
+    let account = account(client).await?;
     let identifiers = [Identifier::Dns(host.to_owned())];
     let mut order = begin(&account, &identifiers, known).await?;
-    let kind = (config.challenge).unwrap_or_else(|| next_kind(known.failure.as_ref()));
-    answer_challenges(manager, known, kind, &mut order).await?;
+    answer_challenges(client, host, kind, &mut order).await?;
     if order.poll_ready(&RetryPolicy::default()).await? != OrderStatus::Ready {
         let reason = refusal(&mut order).await;
         return Err(AcmeError::Refused { reason });
     }
     let key = order.finalize().await?;
     let chain = order.poll_certificate(&RetryPolicy::default()).await?;
-    let (not_before, not_after) = validity(&chain).ok_or(AcmeError::BadCertificate)?;
-    Ok(HostCertificate {
-        host: host.to_owned(),
-        chain,
-        key: Secret::new(key),
-        not_before,
-        not_after,
-        challenge: None,
-        failure: None,
-    })
+    Ok((chain, key))
 }
 
 /// Starts an order. Many CAs exempt an order from their rate limits if it names the certificate
@@ -77,10 +74,10 @@ async fn begin(
     Ok(account.new_order(&order).await?)
 }
 
-/// Makes all nodes respond to the CA's challenges, then tells the CA to validate them.
+/// Publishes the responses to the CA's challenges, then tells the CA to validate them.
 async fn answer_challenges(
-    manager: &ManagerHandle,
-    known: &HostCertificate,
+    client: &Client,
+    host: &str,
     kind: ChallengeKind,
     order: &mut Order,
 ) -> Result<(), AcmeError> {
@@ -93,6 +90,7 @@ async fn answer_challenges(
         let kind_of_authority = match kind {
             ChallengeKind::Http => ChallengeType::Http01,
             ChallengeKind::TlsAlpn => ChallengeType::TlsAlpn01,
+            ChallengeKind::Dns => ChallengeType::Dns01,
         };
         let mut challenge = authorization
             .challenge(kind_of_authority)
@@ -102,20 +100,39 @@ async fn answer_challenges(
             token: challenge.token.clone(),
             key_authorization: challenge.key_authorization().as_str().to_owned(),
         };
-        let certificate = Box::new(HostCertificate {
-            challenge: Some(answer.clone()),
-            ..known.clone()
-        });
-        manager
-            .command(Command::SetCertificate { certificate })
-            .await?;
+        let serve = |row: &mut HostCertificate| row.challenge = Some(answer.clone());
         match kind {
-            ChallengeKind::Http => check_http(&known.host, &answer).await?,
-            ChallengeKind::TlsAlpn => check_tls(&known.host).await?,
+            ChallengeKind::Http => {
+                client.update(host, serve).await?;
+                check_http(host, &answer).await?;
+            }
+            ChallengeKind::TlsAlpn => {
+                client.update(host, serve).await?;
+                check_tls(host).await?;
+            }
+            ChallengeKind::Dns => {
+                let value = challenge.key_authorization().dns_value();
+                publish(client, host, value).await?;
+            }
         }
         challenge.set_ready().await?;
     }
     Ok(())
+}
+
+/// Publishes a challenge in DNS. The record enters the state first, so that it is removed even if
+/// this process dies.
+async fn publish(client: &Client, host: &str, value: String) -> Result<(), AcmeError> {
+    let dns = client.dns.as_ref().ok_or(AcmeError::NoDnsProvider)?;
+    let name = dns.record_name(host).await?;
+    let record = ChallengeRecord { name, value };
+    let remember = |row: &mut HostCertificate| {
+        row.dns_records.retain(|it| *it != record);
+        row.dns_records.insert(0, record.clone());
+        row.dns_records.truncate(MAX_DNS_RECORDS);
+    };
+    client.update(host, remember).await?;
+    Ok(dns.publish(&record).await?)
 }
 
 /// Chooses the next challenge type: port 80 first, port 443 after a failure, and alternating from

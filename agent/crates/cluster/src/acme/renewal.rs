@@ -27,9 +27,8 @@ use wharfie_sys::clock::wall_time;
 use wharfie_sys::error_chain::ErrorChain;
 
 use super::account::account;
-use super::config::AcmeConfig;
+use super::client::Client;
 use super::domains;
-use crate::manager::ManagerHandle;
 
 const ASK_TIMEOUT: Duration = Duration::from_secs(30);
 /// Bounds on the polling interval that the CA specifies.
@@ -39,9 +38,10 @@ const MAX_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 const UNANSWERED_INTERVAL: Duration = Duration::from_secs(6 * 60 * 60);
 
 /// The CA's responses, keyed by domain.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct RenewalTimes(BTreeMap<String, RenewalTime>);
 
+#[derive(Clone)]
 struct RenewalTime {
     /// The start of the certificate's validity, which identifies the certificate that the response
     /// applies to.
@@ -60,13 +60,13 @@ impl RenewalTimes {
     }
 
     /// Queries the CA for certificates whose renewal information is missing or stale.
-    pub(super) async fn update(&mut self, manager: &ManagerHandle, config: &AcmeConfig) {
-        let state = manager.state();
+    pub(super) async fn update(&mut self, client: &Client) {
+        let state = client.manager.state();
         let outdated = self.outdated(&state, wall_time());
         if outdated.is_empty() {
             return;
         }
-        let account = timeout(ASK_TIMEOUT, account(manager, config)).await;
+        let account = timeout(ASK_TIMEOUT, account(client)).await;
         let account = account.ok().and_then(Result::ok);
         for known in outdated {
             let answer = match &account {
@@ -86,13 +86,17 @@ impl RenewalTimes {
         }
     }
 
-    fn outdated(&self, state: &State, now: Timestamp) -> Vec<Arc<HostCertificate>> {
-        let known = domains::hosts(state).filter_map(|host| state.certificates.get(host));
+    /// Returns the certificates from the CA whose renewal information is missing or stale.
+    pub(super) fn outdated(&self, state: &State, now: Timestamp) -> Vec<Arc<HostCertificate>> {
+        let wanted = domains::wanted(state);
+        let known = wanted
+            .keys()
+            .filter_map(|host| state.certificates.get(host));
         let is_outdated = |known: &&Arc<HostCertificate>| {
             let time = self.0.get(&known.host);
             let is_fresh =
                 |time: &RenewalTime| time.not_before == known.not_before && time.ask_at > now;
-            !known.chain.is_empty() && !time.is_some_and(is_fresh)
+            !known.chain.is_empty() && !known.is_local && !time.is_some_and(is_fresh)
         };
         known.filter(is_outdated).cloned().collect()
     }

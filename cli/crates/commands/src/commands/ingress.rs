@@ -1,4 +1,4 @@
-//! `ingress`: shows the domains of services, with their certificates.
+//! `ingress`: shows the domains of services, with their certificates, and the local authority's root.
 
 use std::process::ExitCode;
 
@@ -11,6 +11,7 @@ use wharfie_output::Table;
 
 use super::CommandResult;
 use super::resource::ListFormat;
+use crate::error::CliError;
 use crate::project::Context;
 
 /// Show the domains of services
@@ -28,13 +29,22 @@ enum Command {
         #[arg(long, value_enum, default_value = "table")]
         format: ListFormat,
     },
+    /// Print the root certificate that clients must trust for domains with `tls: internal`
+    Ca,
 }
 
 impl Args {
     pub(crate) async fn run(self, context: &Context) -> CommandResult {
-        let Command::Ls { format } = self.command;
         let client = context.client().await?;
-        let IngressStatus { routes, problems } = client.get("/x/ingress").await?;
+        let IngressStatus {
+            routes,
+            problems,
+            local_root,
+        } = client.get("/x/ingress").await?;
+        let format = match self.command {
+            Command::Ls { format } => format,
+            Command::Ca => return print_root(local_root),
+        };
         for problem in problems {
             output::note(format!("warning: on this host, {problem}"));
         }
@@ -47,6 +57,17 @@ impl Args {
         output::result(table(&routes, Timestamp::now()));
         Ok(ExitCode::SUCCESS)
     }
+}
+
+fn print_root(root: Option<String>) -> CommandResult {
+    let Some(root) = root else {
+        return Err(
+            CliError::new("the cluster has no local certificate authority yet")
+                .hint("Deploy a domain with `tls: internal`, which creates it."),
+        );
+    };
+    output::line(root.trim_end());
+    Ok(ExitCode::SUCCESS)
 }
 
 fn table(routes: &[RouteStatus], now: Timestamp) -> String {
@@ -86,6 +107,12 @@ fn certificate(status: &CertificateStatus, now: Timestamp) -> String {
         CertificateStatus::Valid { not_after } => {
             format!(
                 "valid for {}",
+                plural(seconds_until(*not_after) / 86_400, "day")
+            )
+        }
+        CertificateStatus::Local { not_after } => {
+            format!(
+                "from the local authority, valid for {}",
                 plural(seconds_until(*not_after) / 86_400, "day")
             )
         }

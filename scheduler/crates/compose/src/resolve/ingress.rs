@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use wharfie_model::container::{ContainerSpec, NetworkMode, Protocol};
-use wharfie_model::http_route::{BackendProtocol, HttpRoute, RouteTls};
+use wharfie_model::http_route::{BackendProtocol, HttpRoute, LOCAL_DOMAINS, RouteTls};
 use wharfie_syntax::suggest::nearest;
 
 use super::Resolver;
@@ -204,22 +204,52 @@ impl Resolver<'_> {
         match word {
             Some("off") => Some(RouteTls::Off),
             Some("acme") if !host.starts_with('*') => Some(RouteTls::Acme),
-            Some("acme") => {
-                self.problems
-                    .error(node.span, format!("`{host}` requires you to provide a certificate"))
-                    .set_help("certificate authorities validate wildcard domains only through DNS: specify the secrets with `tls: {certificate: NAME, key: NAME}`");
-                None
-            }
+            // Certificate authorities validate wildcards only through DNS.
+            Some("acme" | "dns-01") => self.dns_tls(node, host),
+            Some("internal") => self.internal_tls(node, host),
             _ => {
                 self.problems
                     .error(
                         node.span,
-                        "`tls` must be `acme`, `off` or the names of secrets",
+                        "`tls` must be `acme`, `dns-01`, `internal`, `off` or the names of secrets",
                     )
                     .set_help("for example, write `tls: {certificate: app-cert, key: app-key}`");
                 None
             }
         }
+    }
+
+    fn dns_tls(&mut self, node: &Node, host: &str) -> Option<RouteTls> {
+        let domain = host.trim_start_matches("*.");
+        if domain.contains('.') && domain.parse::<std::net::IpAddr>().is_err() {
+            return Some(RouteTls::AcmeDns);
+        }
+        self.problems
+            .error(
+                node.span,
+                format!("`{host}` cannot be validated through DNS"),
+            )
+            .set_help("use a domain such as `app.example.com` or `*.example.com`");
+        None
+    }
+
+    fn internal_tls(&mut self, node: &Node, host: &str) -> Option<RouteTls> {
+        let last_label = host.rsplit('.').next().unwrap_or_default();
+        let (title, help) = if !LOCAL_DOMAINS.contains(&last_label) {
+            (
+                format!("the local authority cannot issue a certificate for `{host}`"),
+                "use a domain under `localhost` or `internal`, or write `tls: acme`",
+            )
+        } else if host.strip_prefix("*.") == Some(last_label) {
+            (
+                format!("clients do not accept a certificate for `{host}`"),
+                "add a label after the wildcard, as in `*.app.localhost`",
+            )
+        } else {
+            return Some(RouteTls::Internal);
+        };
+        self.problems.error(node.span, title).set_help(help);
+        None
     }
 
     /// Returns the final name of a secret declared in the file.

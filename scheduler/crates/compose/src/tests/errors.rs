@@ -395,12 +395,20 @@ fn errors_of_an_included_file_show_the_include_also_in_json() {
 #[test]
 fn invalid_domains_are_errors() {
     check(
-        "services: {a: {image: b, x-wharfie: {ingress: ['https://a.com', {host: a.com, port: 0}, {hots: b.com, port: 1}, {host: '*.a.com', port: 80, tls: acme}]}}}",
+        "services: {a: {image: b, x-wharfie: {ingress: ['https://a.com', {host: a.com, port: 0}, {hots: b.com, port: 1}, {host: '*.a.com', port: 80, tls: internal}]}}}",
         "compose.yaml:1:48 `https://a.com` is not a valid domain\n\
          compose.yaml:1:85 `port` must be a container port\n\
          compose.yaml:1:89 an entry of `ingress` has no `host`\n\
          compose.yaml:1:90 `ingress` has no setting `hots`\n\
-         compose.yaml:1:146 `*.a.com` requires you to provide a certificate\n",
+         compose.yaml:1:146 the local authority cannot issue a certificate for `*.a.com`\n",
+    );
+    check(
+        "services: {a: {image: b, x-wharfie: {ingress: [{tls: internal, host: '*.localhost'}]}}}",
+        "compose.yaml:1:54 clients do not accept a certificate for `*.localhost`\n",
+    );
+    check(
+        "services: {a: {image: b, x-wharfie: {ingress: [{tls: dns-01, host: 192.0.2.1}]}}}",
+        "compose.yaml:1:54 `192.0.2.1` cannot be validated through DNS\n",
     );
     check(
         "services: {a: {image: b, expose: [80, 81], x-wharfie: {ingress: a.test}}}",

@@ -612,6 +612,16 @@ fn domains_route_to_a_service() {
     assert_eq!(routes("x-wharfie: {ingress: a.test}"), ["a.test/ 0 Off"]);
     assert_eq!(
         routes(
+            "x-wharfie: {ingress: ['*.a.com', {host: '*.b.com', tls: acme}, {host: c.com, tls: dns-01}]}"
+        ),
+        ["*.a.com/ 0 Off", "*.b.com/ 0 AcmeDns", "c.com/ 0 AcmeDns"]
+    );
+    assert_eq!(
+        routes("x-wharfie: {ingress: [a.localhost, {host: '*.b.internal', tls: internal}]}"),
+        ["a.localhost/ 0 Off", "*.b.internal/ 0 Internal"]
+    );
+    assert_eq!(
+        routes(
             "x-wharfie: {ingress: [{host: a.internal, port: 80, path: /api/}, {host: b.com, port: '81', tls: off}]}"
         ),
         ["a.internal/api 80 Off", "b.com/ 81 Off"]
