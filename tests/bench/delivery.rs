@@ -8,7 +8,6 @@
 
 #[path = "delivery/one_host.rs"]
 mod one_host;
-#[path = "delivery/results.rs"]
 mod results;
 #[path = "../support.rs"]
 mod support;

@@ -32,7 +32,7 @@ enum Task {
     Soak(Soak),
     /// Run a benchmark of docs/reference/benchmarks.md with the `dist` profile
     Bench {
-        /// peers, cluster, fleet, encryption, placement, data, updates or ingress
+        /// peers, cluster, fleet, encryption, placement, data, delivery, updates, traffic or ingress
         name: String,
         /// Arguments for the benchmark
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]

@@ -1,0 +1,225 @@
+//! Measures what clients see of a dead host, a bad version and a sleeping service:
+//! `cargo xtask bench traffic [GROUP...]`.
+//!
+//! Clients open a connection every 5 ms, whatever has become of the earlier ones. Each figure is the median of
+//! three runs.
+
+#![allow(clippy::print_stdout, clippy::unwrap_used)]
+
+mod results;
+#[path = "../support.rs"]
+mod support;
+
+use std::io::{self, Read as _, Write as _};
+use std::net::{SocketAddr, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use results::{Results, time};
+use support::cluster::{Cluster, secs};
+use support::{Host, eventually, in_network_of};
+
+const RUNS: usize = 3;
+const REQUEST_INTERVAL: Duration = Duration::from_millis(5);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+
+type Group = fn(&mut Results);
+
+const GROUPS: [(&str, Group); 3] = [("failover", failover), ("canary", canary), ("wake", wake)];
+
+/// Answers with this status after 50 ms, so that some requests are always in flight.
+fn server(status: u16) -> String {
+    format!(
+        r#"    image: python
+    init: true
+    expose: [80]
+    command:
+      - python3
+      - -c
+      - |
+        import asyncio
+        async def answer(reader, writer):
+            await reader.readuntil(b'\r\n\r\n')
+            await asyncio.sleep(0.05)
+            writer.write(b'HTTP/1.1 {status} X\r\nContent-Length: 0\r\nConnection: close\r\n\r\n')
+            writer.close()
+        async def main():
+            await (await asyncio.start_server(answer, port=80)).serve_forever()
+        asyncio.run(main())
+"#
+    )
+}
+
+fn main() {
+    let words = Vec::from_iter(std::env::args().skip(1).filter(|it| !it.starts_with('-')));
+    let names = GROUPS.map(|(name, _)| name);
+    let are_known = words.iter().all(|word| names.contains(&word.as_str()));
+    assert!(are_known, "the groups are {names:?}");
+    let mut results = Results::default();
+    for (name, group) in GROUPS {
+        if words.is_empty() || words.iter().any(|it| it == name) {
+            (0..RUNS).for_each(|_| group(&mut results));
+            results.print();
+        }
+    }
+}
+
+/// One request and what became of it.
+struct Outcome {
+    sent_at: Instant,
+    duration: Duration,
+    is_success: bool,
+}
+
+/// Sends 200 requests a second from the network namespace of a process.
+struct Clients {
+    is_over: Arc<AtomicBool>,
+    thread: JoinHandle<Vec<Outcome>>,
+}
+
+impl Clients {
+    fn start(pid: u64, address: &str) -> Self {
+        let (address, is_over) = (address.parse().unwrap(), Arc::new(AtomicBool::new(false)));
+        let must_stop = is_over.clone();
+        let run = move || {
+            let (mut next, mut requests) = (Instant::now(), Vec::new());
+            while !must_stop.load(Ordering::Relaxed) {
+                requests.push(thread::spawn(move || request(address)));
+                next += REQUEST_INTERVAL;
+                thread::sleep(next.saturating_duration_since(Instant::now()));
+            }
+            requests.into_iter().map(|it| it.join().unwrap()).collect()
+        };
+        let thread = in_network_of(pid, move || thread::spawn(run));
+        Self { is_over, thread }
+    }
+
+    fn stop(self) -> Vec<Outcome> {
+        self.is_over.store(true, Ordering::Relaxed);
+        self.thread.join().unwrap()
+    }
+}
+
+fn request(address: SocketAddr) -> Outcome {
+    let sent_at = Instant::now();
+    let ask = || -> io::Result<String> {
+        let mut stream = TcpStream::connect_timeout(&address, ANSWER_TIMEOUT)?;
+        stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
+        stream.write_all(b"GET / HTTP/1.1\r\nHost: web.localhost\r\nConnection: close\r\n\r\n")?;
+        let mut response = String::new();
+        stream.read_to_string(&mut response).map(|_| response)
+    };
+    Outcome {
+        is_success: ask().is_ok_and(|response| response.starts_with("HTTP/1.1 200")),
+        duration: sent_at.elapsed(),
+        sent_at,
+    }
+}
+
+/// One of three workers loses power. Clients enter through the manager, which has no replica.
+fn failover(results: &mut Results) {
+    let mut cluster = Cluster::of(1, 3);
+    cluster.host(0).import("python", "python", &[]);
+    let file = format!(
+        "services:
+  web:
+{}    ports: ['8080:80']
+    deploy: {{replicas: 3, placement: {{constraints: [node.role == worker]}}}}
+    x-wharfie: {{ingress: web.localhost}}
+  client:
+    image: busybox:1.35
+    init: true
+    command: sleep 9999
+    deploy: {{placement: {{constraints: [node.role == manager]}}}}",
+        server(200)
+    );
+    let manager = cluster.host(0);
+    manager.compose("app", &file, "up -d --wait").succeeds();
+    let resolve = "nslookup -type=a web | awk '/^Address/ {last = $2} END {printf last}'";
+    let service = manager.exec("app", "client", resolve).succeeds().stdout + ":80";
+    let (outside, inside) = (cluster.switch().pid(), cluster.pid_of(0, "app-client-1"));
+    let ways = [
+        ("ingress", outside, "10.77.0.1:80"),
+        ("published port", outside, "10.77.0.1:8080"),
+        ("virtual IP", inside.unwrap(), &service),
+    ];
+    thread::sleep(secs(2));
+    let clients = ways.map(|(way, pid, address)| (way, Clients::start(pid, address)));
+    thread::sleep(secs(2));
+    // Otherwise the kernel would close the connections of the killed processes.
+    cluster.unplug(3);
+    cluster.power_off(3);
+    thread::sleep(secs(3));
+    for (way, outcomes) in clients.map(|(way, clients)| (way, clients.stop())) {
+        let failed = outcomes.iter().filter(|it| !it.is_success).count();
+        let longest = outcomes.iter().map(|it| it.duration).max().unwrap();
+        results.add(&format!("{way}: failed requests"), "wharfie", failed as f64);
+        results.add(
+            &format!("{way}: longest wait, s"),
+            "wharfie",
+            longest.as_secs_f64(),
+        );
+    }
+}
+
+/// The new version answers only with errors.
+fn canary(results: &mut Results) {
+    let host = Host::new();
+    host.import("python", "python", &[]);
+    let up = |status| {
+        let canary = "{replicas: 1, traffic: 10%, promote_after: 5m, max_error_rate: 1%}";
+        let settings = format!("{{ingress: web.localhost, canary: {canary}}}");
+        let file = format!(
+            "services:\n  web:\n{}    deploy: {{replicas: 3}}\n    x-wharfie: {settings}",
+            server(status)
+        );
+        host.compose("app", &file, "up -d --wait")
+    };
+    up(200).succeeds();
+    thread::sleep(secs(2));
+    let clients = Clients::start(host.pid(), "127.0.0.1:80");
+    up(500).fails_with(1);
+    let ended_at = Instant::now();
+    let mut failed = clients.stop();
+    failed.retain(|it| !it.is_success);
+    let seconds = (ended_at - failed[0].sent_at).as_secs_f64();
+    results.add(
+        "requests that see a bad canary",
+        "wharfie",
+        failed.len() as f64,
+    );
+    results.add(
+        "from its first request to the end of `up`, s",
+        "wharfie",
+        seconds,
+    );
+    host.wharfie("-p app down -t0").succeeds();
+}
+
+/// Compares the first answer of a sleeping nginx with that of a new container.
+fn wake(results: &mut Results) {
+    let host = Host::new();
+    let command = r#"CMD ["nginx","-g","daemon off;"]"#;
+    host.import("nginx", "nginx", &["--change", command]);
+    let file = "services: {web: {image: nginx, expose: [80], x-wharfie: {ingress: web.localhost,
+        autoscale: {min: 0, max: 1, requests: 10, idle_timeout: 2s}}}}";
+    host.compose("app", file, "up -d --wait").succeeds();
+    eventually("the service sleeps", || {
+        let running = host.wharfie("-p app ps -q").stdout;
+        running.is_empty().then_some(()).ok_or(running)
+    });
+    thread::sleep(secs(1));
+    let ask = |port: u16| host.inside(move || request(([127, 0, 0, 1], port).into()));
+    let row = "first answer of nginx, s";
+    results.add(row, "wharfie", time(|| assert!(ask(80).is_success)));
+    thread::sleep(secs(1));
+    let run = time(|| {
+        (host.wharfie("container run -d --name new -p 8080:80 nginx")).succeeds();
+        assert!((0..100_000).any(|_| ask(8080).is_success));
+    });
+    results.add(row, "container run", run);
+    host.wharfie("container rm -f new").succeeds();
+    host.wharfie("-p app down -t0").succeeds();
+}
