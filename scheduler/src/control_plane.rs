@@ -39,6 +39,7 @@ mod fencing;
 mod former_content;
 mod liveness;
 mod plugins;
+mod rebalance;
 mod resource;
 mod scale;
 mod services;
@@ -75,6 +76,7 @@ pub use command::{Command, DeployOptions, Reply};
 pub(crate) use deploy::{steps, stop_first};
 pub use error::{CommandError, NodeBusyReason};
 pub use quorum::{RaftProgress, RaftStatus};
+pub use rebalance::preview_rebalance;
 pub use volume_copy::check_copy;
 
 /// Number of log entries between state snapshots, which keeps the replay on startup short. The
@@ -491,9 +493,13 @@ impl ControlPlane {
             .with_suspects(suspects)
             .with_voters(voters)
             .with_load(self.load.clone());
-        // Only an unfinished rollout measures time. Without one the jump stays pending, and nothing is
-        // written.
-        let has_rollout = self.state.unfinished_services().next().is_some();
+        // Only an unfinished rollout or move measures time. Without one the jump stays pending, and
+        // nothing is written.
+        let has_rollout = self.state.unfinished_services().next().is_some()
+            || self
+                .state
+                .unsettled_services()
+                .any(|it| it.is_rebalancing());
         if has_rollout && self.clock.take_jump() {
             draft.push(Change::SteadySince(now));
         }
@@ -984,6 +990,7 @@ fn dispatch(draft: &mut Draft<'_>, command: Command) -> Result<Reply, CommandErr
             replaces,
             public_key,
         } => cluster::rotate_node_key(draft, &node, &replaces, public_key),
+        Command::Rebalance { targets } => rebalance::start(draft, &targets),
         Command::UpdateCluster { update } => cluster::update_settings(draft, &update),
         Command::CreateUiToken {
             name,

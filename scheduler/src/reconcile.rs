@@ -1,9 +1,9 @@
 //! Decides which changes bring the actual state to the desired state.
 //!
 //! ```text
-//! nodes ─► schedule ─► copies ─► services ─► reschedule ─► rollout ─► restart ─► stop ─► gate ─► allocate ─► place ─► evaluate ─► reap ─► handover ─┐
-//!   ▲                                                                                                                                                │
-//!   └─────────────────────────────────────────────────────────── until nothing changes ──────────────────────────────────────────────────────────────┘
+//! nodes ─► rebalance ─► schedule ─► copies ─► services ─► reschedule ─► rollout ─► restart ─► stop ─► gate ─► allocate ─► place ─► evaluate ─► reap ─► handover ─┐
+//!   ▲                                                                                                                                                             │
+//!   └──────────────────────────────────────────────────────────────────────── until nothing changes ──────────────────────────────────────────────────────────────┘
 //! ```
 //!
 //! Each pass adds one kind of change to the draft left by the previous passes. Passes are
@@ -21,6 +21,7 @@ pub mod node_conditions;
 pub mod own_volumes;
 pub(crate) mod owners;
 pub mod place;
+pub mod rebalance;
 pub mod restart;
 pub mod rolling_restart;
 pub mod rollout;
@@ -73,6 +74,7 @@ pub fn reconcile(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Option<Ti
 fn round(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Option<Timestamp> {
     ca_rotation::pass(draft);
     nodes::pass(draft);
+    let next_move = rebalance::pass(draft);
     let next_run = schedule::pass(draft);
     let next_expiry = volume_copies::pass(draft);
     services::pass(draft);
@@ -90,6 +92,7 @@ fn round(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Option<Timestamp>
     reap::pass(draft);
     handover::pass(draft);
     [
+        next_move,
         next_run,
         next_expiry,
         next_step,

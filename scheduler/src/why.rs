@@ -235,6 +235,12 @@ fn warnings(state: &State, service: &Service) -> Vec<String> {
         .cloned()
         .chain(certificates)
         .chain(rollback)
+        .chain(service.failed_targets().filter_map(|(node, reason)| {
+            let node = state.nodes.get(node)?.name();
+            Some(format!(
+                "rebalancing could not move a container to node {node}: {reason}"
+            ))
+        }))
         .chain(disruption::exhausted(state, service).map(|error| {
             format!("no other replica is stopped for an update, drain, move or restart: {error}")
         }))

@@ -28,6 +28,7 @@ pub(crate) fn perform(world: &World, action: &Action) -> Option<Plan> {
                 &format!("node update --availability active node{host}"),
             );
         }
+        Action::Rebalance => drop(world.command(world.home, "rebalance")),
         Action::Move(host) => move_volume(world, *host),
         Action::Backup(kind) => back_up(world, *kind),
         Action::Restore => restore(world),
@@ -50,7 +51,7 @@ pub(crate) fn touches(action: &Action, before: &[Container]) -> BTreeSet<Service
             let services = definitions.iter().map(|definition| definition.service);
             services.chain(replicas.map(|_| Service::Web)).collect()
         }
-        Action::Scale(_) => [Service::Web].into(),
+        Action::Scale(_) | Action::Rebalance => [Service::Web].into(),
         Action::Rollback(definition) => [definition.service].into(),
         Action::Restart(service) => [*service].into(),
         Action::Drain(host) => services_on(*host).collect(),

@@ -45,6 +45,8 @@ pub(crate) enum Action {
     Restart(Service),
     /// Drains a host until it is empty, and then activates it.
     Drain(usize),
+    /// Spreads the containers over the hosts again.
+    Rebalance,
     /// Moves the named volume to a host.
     Move(usize),
     Backup(Backup),
@@ -212,10 +214,14 @@ impl Generator {
         }
     }
 
-    fn node_action(&mut self, _: usize) -> Action {
+    fn node_action(&mut self, round: usize) -> Action {
         let host = self.random.index(HOSTS);
         let is_absent = self.is_spare_out && host == self.spare;
         if !is_absent && self.random.happens(500) {
+            // By then, earlier rounds have left the hosts uneven.
+            if round.is_multiple_of(3) {
+                return Action::Rebalance;
+            }
             return Action::Drain(host);
         }
         self.is_spare_out = !self.is_spare_out;
@@ -319,7 +325,7 @@ fn thirty_seeds_have_every_action_and_every_fault() {
         .map(|it| Schedule::generate(it).to_string())
         .collect();
     let words = "Update Scale Rollback(broken Restart Drain Move Backup Restore Prune Remove Join \
-                 Upgrade Isolate SplitWith CutFrom Mute Deafen Unplug Delay FillDisk JumpClock \
+                 Upgrade Rebalance Isolate SplitWith CutFrom Mute Deafen Unplug Delay FillDisk JumpClock \
                  KillContainers KillNode PauseNode PowerOff Everyone";
     for word in words.split(' ') {
         assert!(text.contains(word), "{word}");

@@ -78,11 +78,12 @@ fn the_help_lists_every_command() {
       system      Show disk usage and remove unused data
 
     Cluster Commands:
-      cluster  Manage the cluster
-      join     Join a cluster as a worker or manager
-      leave    Leave the cluster
-      node     Manage cluster nodes
-      agent    Run the daemon in the foreground
+      cluster    Manage the cluster
+      join       Join a cluster as a worker or manager
+      leave      Leave the cluster
+      node       Manage cluster nodes
+      rebalance  Spread running containers over the nodes again
+      agent      Run the daemon in the foreground
 
     Other Commands:
       migrate     Migrate images and volumes from another engine

@@ -75,6 +75,7 @@ mod propagation;
 mod quorum;
 mod readiness;
 mod reading;
+mod rebalance;
 mod registry;
 mod remote;
 mod resolver;

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use scheduler::control_plane::Command;
 use scheduler::control_plane::command::{
-    Dependencies, Dependents, DeployOptions, NodeUpdate, Orphans, Recreate, Start, Volumes,
+    ClusterUpdate, Dependencies, Dependents, DeployOptions, NodeUpdate, Orphans, Recreate, Start,
+    Volumes,
 };
 use wharfie_model::cluster::{CertificateAuthority, Cluster, ClusterSettings, Secret};
 use wharfie_model::container::ContainerSpec;
@@ -99,6 +100,19 @@ fn node_command(choices: &mut Choices, hosts: usize) -> Option<Command> {
     };
     let host = choices.random.index(hosts);
     choices.uses(feature).then(|| update_node(host, update))
+}
+
+/// Returns `rebalance` or, now and then, the setting that makes it automatic.
+pub(crate) fn rebalance(number: u64) -> Command {
+    if !number.is_multiple_of(5) {
+        let targets = Vec::new();
+        return Command::Rebalance { targets };
+    }
+    let update = ClusterUpdate {
+        rebalance_after_millis: Some(2000),
+        ..ClusterUpdate::default()
+    };
+    Command::UpdateCluster { update }
 }
 
 /// Draws the options of `up`. As with the attributes of a service, a new option must be listed here.

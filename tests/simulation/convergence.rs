@@ -89,6 +89,12 @@ fn check_service(state: &State, service: &Service) -> Result<(), String> {
     if service.removal.is_some() {
         return Err(format!("service {name} is still being removed"));
     }
+    if service.is_rebalancing() {
+        return Err(format!(
+            "a move of {name} does not end: {:?}",
+            service.moves()
+        ));
+    }
     if service.is_scheduled() {
         // Its runs come and go, but none may hold up the later ones forever.
         let mut tasks = state.service_tasks(&service.id);

@@ -225,6 +225,8 @@ pub(crate) struct World {
     snapshots_sent: u64,
     /// The leader as far as the clients know.
     pub(crate) last_leader: Option<usize>,
+    /// Whether users rebalance. It is not drawn, so that the other seeds keep the races that they once found.
+    rebalances: bool,
 }
 
 /// The statistics of a run.
@@ -280,6 +282,7 @@ impl World {
         }));
         let mut world = Self {
             heartbeats_sent: 0,
+            rebalances: seed % 8 == 2,
             newest_heartbeats: BTreeMap::new(),
             now: 0,
             sequence: 0,

@@ -361,6 +361,9 @@ pub(super) fn update_settings(
     if let Some(command) = &update.fence_command {
         settings.fence_command = Some(command.clone()).filter(|it| !it.reveal().trim().is_empty());
     }
+    if let Some(millis) = update.rebalance_after_millis {
+        settings.rebalance_after_millis = Some(millis).filter(|it| *it > 0);
+    }
     match &update.ingress_nodes {
         None => {}
         Some(IngressNodes::All) => settings.ingress_label = None,
@@ -371,6 +374,9 @@ pub(super) fn update_settings(
             }
             settings.ingress_label = Some(label.clone());
         }
+    }
+    if settings.rebalance_after_millis.is_none() {
+        crate::reconcile::rebalance::forget_arrivals(draft);
     }
     if draft.state().cluster.as_deref() != Some(&cluster) {
         draft.push(Change::SetCluster(Arc::new(cluster)));

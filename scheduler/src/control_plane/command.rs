@@ -26,6 +26,7 @@ use wharfie_model::time::Timestamp;
 use wharfie_model::volume::VolumeSpec;
 
 use crate::reconcile::data::survey::Survey;
+use crate::reconcile::rebalance::RebalancePlan;
 pub use wharfie_model::dependency::Dependencies;
 
 /// A command. Service names are keys of the Compose file; an empty list means all services.
@@ -323,6 +324,11 @@ pub enum Command {
         replaces: String,
         public_key: String,
     },
+    /// `rebalance`: spreads running containers over the nodes again.
+    Rebalance {
+        /// Each is `STACK` or `STACK/SERVICE`; an empty list means all stacks.
+        targets: Vec<String>,
+    },
     /// `cluster update`
     UpdateCluster {
         update: ClusterUpdate,
@@ -443,6 +449,9 @@ pub struct ClusterUpdate {
     pub ingress_nodes: Option<IngressNodes>,
     /// A shell command that fences a node; an empty string removes it.
     pub fence_command: Option<Secret>,
+    /// The time in milliseconds for which a node must be available before containers move to it
+    /// automatically; 0 turns that off.
+    pub rebalance_after_millis: Option<u64>,
 }
 
 /// The nodes that serve published ports and domains.
@@ -625,6 +634,8 @@ pub enum Reply {
     JobRequested {
         due_at: Timestamp,
     },
+    /// The moves have been stored, and the leader executes them.
+    Rebalancing(RebalancePlan),
     /// A leaving manager was demoted. It can leave by retrying the command after the group has
     /// removed its vote.
     NodeDemoted,

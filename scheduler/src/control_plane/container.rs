@@ -87,6 +87,7 @@ pub(super) fn create(
         virtual_addresses_ipv6: BTreeMap::new(),
         spare_attachments: BTreeMap::new(),
         restart: None,
+        rebalance: None,
         job: None,
         created_at: draft.now,
         updated_at: draft.now,

@@ -831,6 +831,7 @@ fn new_service(draft: &mut Draft<'_>, stack: &str, spec: &ServiceSpec, options: 
         virtual_addresses_ipv6: BTreeMap::new(),
         spare_attachments: BTreeMap::new(),
         restart: None,
+        rebalance: None,
         job: None,
         created_at: draft.now,
         updated_at: draft.now,

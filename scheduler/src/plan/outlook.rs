@@ -13,7 +13,7 @@ use wharfie_model::node::NodeStatus;
 use wharfie_model::service::{DependencyCondition, Service};
 use wharfie_model::task::{DesiredState, Health, HealthStatus, Task, TaskState, TaskStatus};
 
-use crate::reconcile::{ReconcileCache, reconcile, slot};
+use crate::reconcile::{ReconcileCache, rebalance, reconcile, slot};
 use crate::state::draft::Draft;
 use crate::state::{Change, State, is_on_node};
 
@@ -25,6 +25,7 @@ const MAX_IDLE_STEPS: usize = 100;
 pub(super) fn settle(draft: &mut Draft<'_>) {
     let mut cache = ReconcileCache::default();
     stop_schedules(draft);
+    rebalance::suspend(draft);
     let completing = completing(draft.state());
     let mut active = starting(draft.state());
     // A running service is settled, even if it is about to exit.

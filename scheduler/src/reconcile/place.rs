@@ -18,6 +18,7 @@ mod host_ports;
 mod node_tree;
 mod selection;
 mod sharers;
+pub(super) mod spread;
 pub mod unschedulable;
 
 use std::collections::{BTreeMap, BTreeSet};

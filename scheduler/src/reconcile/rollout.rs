@@ -32,11 +32,12 @@ use wharfie_model::task::{DesiredState, StopRequest, Task, TaskState, WaitsFor};
 use wharfie_model::time::Timestamp;
 
 pub use self::order::of_service as update_order;
+pub(crate) use self::order::reason_to_stop_before_move;
 use self::outcome::RolloutOutcome;
 pub(crate) use self::progress::awaited_budget;
 pub use self::progress::{RolloutProgress, progress};
 use self::slots::{RolloutMode, Slot, SlotState};
-pub(crate) use self::slots::{failure, is_proven};
+pub(crate) use self::slots::{deadline, failure, is_proven};
 pub(crate) use self::stalled::pause_if_stalled;
 use super::allocate::reuse;
 use super::fencing;

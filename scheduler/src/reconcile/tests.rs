@@ -12,6 +12,7 @@ mod mode_changes;
 mod network_changes;
 mod older_containers;
 mod overlapping_commands;
+mod rebalance;
 mod restarts;
 mod rollouts;
 mod schedules;

@@ -384,6 +384,8 @@ impl ServiceEntry {
         self.unsettled == 0
             && row.removal.is_none()
             && row.restart.is_none()
+            && !row.is_rebalancing()
+            && !row.is_rebalance_due()
             && row.job.is_none()
             && row.stopped_slots.is_empty()
             // It depends on the containers of other services.

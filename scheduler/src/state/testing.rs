@@ -66,6 +66,7 @@ pub(crate) fn service(name: &str) -> Service {
         virtual_addresses_ipv6: BTreeMap::new(),
         spare_attachments: BTreeMap::new(),
         restart: None,
+        rebalance: None,
         job: None,
         created_at: Timestamp::EPOCH,
         updated_at: Timestamp::EPOCH,

@@ -113,6 +113,7 @@ fn service(number: u8, version: u64, replicas: u32, memory: u64) -> Arc<Service>
         virtual_addresses_ipv6: BTreeMap::new(),
         spare_attachments: BTreeMap::new(),
         restart: None,
+        rebalance: None,
         job: None,
         created_at: Timestamp::EPOCH,
         updated_at: Timestamp::EPOCH,

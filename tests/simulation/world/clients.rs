@@ -50,6 +50,9 @@ impl World {
         let is_copy = self.project.choices.uses("copies") && self.random.happens(250);
         let command = match is_copy.then(|| copies::begin(self, number)).flatten() {
             Some(copy) => copy.into(),
+            None if self.rebalances && number.is_multiple_of(3) => {
+                commands::rebalance(number).into()
+            }
             None => commands::draw(&mut self.project, number, self.hosts.len()),
         };
         // Otherwise the next deployment would interrupt nearly every `down`.

@@ -103,6 +103,7 @@ impl From<Reply> for LeaveProgress {
             | Reply::ContainerCreated { .. }
             | Reply::NetworkCreated { .. }
             | Reply::JobRequested { .. }
+            | Reply::Rebalancing(_)
             | Reply::Done => Self::Standalone,
         }
     }

@@ -47,6 +47,7 @@ mod ps;
 mod publish;
 pub(crate) mod pull;
 mod push;
+mod rebalance;
 mod repository;
 mod resource;
 mod restart;
@@ -134,6 +135,7 @@ pub(crate) enum Command {
     Join(join::Args),
     Leave(join::LeaveArgs),
     Node(node::Args),
+    Rebalance(rebalance::Args),
     Migrate(migrate::Args),
     Agent(agent::Args),
     Completion(completion::Args),
@@ -205,6 +207,7 @@ impl Command {
             Self::Join(args) => args.run(context).await,
             Self::Leave(args) => args.run(context).await,
             Self::Node(args) => args.run(context).await,
+            Self::Rebalance(args) => args.run(context).await,
             Self::Migrate(args) => args.run(context).await,
             Self::Agent(args) => args.run(context, daemon).await,
             Self::Completion(args) => args.run(),

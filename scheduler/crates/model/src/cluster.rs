@@ -123,6 +123,10 @@ pub struct ClusterSettings {
     /// The shell command with which the leader fences a node. It may contain a password.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fence_command: Option<Secret>,
+    /// The time for which a node must be available before containers move to it automatically. `None`
+    /// leaves that to `wharfie rebalance`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rebalance_after_millis: Option<u64>,
 }
 
 fn is_zero(number: &u64) -> bool {
@@ -144,6 +148,7 @@ impl Default for ClusterSettings {
             ingress_label: None,
             unlock_key: None,
             fence_command: None,
+            rebalance_after_millis: None,
         }
     }
 }
@@ -159,6 +164,10 @@ impl ClusterSettings {
 
     pub fn down_after(&self) -> Duration {
         Duration::from_millis(self.down_after_millis)
+    }
+
+    pub fn rebalance_after(&self) -> Option<Duration> {
+        self.rebalance_after_millis.map(Duration::from_millis)
     }
 
     /// Changes the heartbeat interval within its bounds; the timeouts stay the same multiples of it.

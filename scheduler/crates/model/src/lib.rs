@@ -47,6 +47,7 @@ pub mod notation;
 pub mod plugin;
 pub mod pre_start;
 pub mod quantity;
+pub mod rebalance;
 pub mod restart;
 pub mod rollout;
 pub mod run;

@@ -12,6 +12,7 @@ use super::container::Protocol;
 use super::data::Data;
 use super::fencing::Fence;
 use super::quantity::{Bytes, plural};
+use super::rebalance::Arrival;
 use super::time::Timestamp;
 
 /// What the leader knows about the health of a node. The default is a healthy node.
@@ -36,6 +37,9 @@ pub struct NodeHealth {
     /// The data that the worker's containers were running on when it connected to the restored cluster.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub data_in_use: BTreeSet<Data>,
+    /// Set while automatic rebalancing is on, and the node is healthy and accepts containers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub arrival: Option<Arrival>,
 }
 
 /// What a restored cluster knows about the data on a worker.

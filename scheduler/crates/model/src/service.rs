@@ -1,5 +1,6 @@
 //! A service: its spec, its number of containers, and the settings that replace and restart them.
 
+mod moves;
 mod update;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,6 +15,7 @@ use super::container::{ContainerSpec, PublishedPort};
 use super::http_route::HttpRoute;
 use super::id::{NetworkId, ServiceId};
 use super::network::Attachment;
+use super::rebalance::Rebalance;
 use super::rollout::Rollout;
 use super::schedule::{JobState, Schedule};
 use super::task::{StopRequest, WaitsFor};
@@ -371,6 +373,9 @@ pub struct Service {
     /// A restart that has not reached all containers yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restart: Option<Box<RollingRestart>>,
+    /// The moves that spread the containers over the nodes again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rebalance: Option<Box<Rebalance>>,
     /// The runs of a service with a schedule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub job: Option<Box<JobState>>,

@@ -60,6 +60,10 @@ impl NodeCapacity {
         self.load.add(claim);
     }
 
+    pub(super) fn unreserve(&mut self, claim: &Claim) {
+        self.load.remove(claim);
+    }
+
     /// Returns the resource that is missing for one more container. Unknown capacities (zero) are
     /// unlimited.
     pub(super) fn lacks(&self, claim: &Claim) -> Option<IneligibleReason> {

@@ -83,7 +83,14 @@ impl Demand {
         capacity.lacks(&self.claim)
     }
 
-    fn count(&self, number: usize) -> u32 {
+    /// Counts one container on another node from now on.
+    pub(super) fn shift(&mut self, from: usize, to: usize) {
+        let left = self.count(from).saturating_sub(1);
+        self.of_service.insert(from, left);
+        *self.of_service.entry(to).or_default() += 1;
+    }
+
+    pub(super) fn count(&self, number: usize) -> u32 {
         self.of_service.get(&number).copied().unwrap_or(0)
     }
 

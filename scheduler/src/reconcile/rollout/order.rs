@@ -61,6 +61,19 @@ pub(super) fn reason(state: &State, service: &Service, slot: &Slot) -> Option<St
     place::missing_beside(state, &service.spec, new, &slot.old).map(StopFirstReason::NoRoom)
 }
 
+/// Returns the reason why a container would have to stop before one of the same version starts on
+/// another node, even if that node has room.
+pub(crate) fn reason_to_stop_before_move(state: &State, service: &Service) -> Option<String> {
+    let shared =
+        (service.spec.shared_resource()).filter(|it| *it != StopFirstReason::ReplicasPerNode);
+    let reason = (service.exclusive().or(shared))
+        .or_else(|| virtual_ip::lacking(state, service).map(StopFirstReason::NoVirtualIp));
+    let is_chosen =
+        !service.has_automatic_update() && of_service(service) == UpdateOrder::StopFirst;
+    (reason.map(|it| it.to_string()))
+        .or_else(|| is_chosen.then(|| "its `update_config` has the order `stop-first`".to_owned()))
+}
+
 /// Returns whether the slot keeps its version, and moves to another node.
 fn changes_node(slot: &Slot) -> bool {
     slot.new.as_ref().is_some_and(|new| {

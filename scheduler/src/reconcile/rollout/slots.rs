@@ -503,7 +503,7 @@ pub(crate) fn failure(state: &State, new: &Task) -> Option<String> {
 
 /// Returns the deadline for a container's next progress, which each state change resets. Returns
 /// `None` while the container is waiting for others.
-fn deadline(state: &State, service: &Service, new: &Task) -> Option<Timestamp> {
+pub(crate) fn deadline(state: &State, service: &Service, new: &Task) -> Option<Timestamp> {
     let status = &new.status;
     let limit = match status.state {
         // The container is waiting for the old one to exit, for a dependency, or for a user to start it.

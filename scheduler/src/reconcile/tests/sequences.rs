@@ -59,6 +59,7 @@ enum Action {
     LoseNode(&'static str),
     Drain(&'static str),
     RecoverNodes,
+    Rebalance,
 }
 
 /// The time until the next action.
@@ -140,6 +141,7 @@ fn action() -> impl Strategy<Value = Action> {
         1 => (0..4usize).prop_map(Action::BecomeUnhealthy),
         1 => node().prop_map(Action::LoseNode),
         1 => node().prop_map(Action::Drain),
+        2 => Just(Action::Rebalance),
     ]
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use scheduler::control_plane::command::{ClusterUpdate, NodeUpdate};
 use scheduler::drain::DrainStatus;
 use scheduler::reconcile::data::survey::Listing;
+use scheduler::reconcile::rebalance::{MoveStatus, RebalancePlan};
 use scheduler::status::{PullStatus, StackStatus};
 use scheduler::why::Why;
 use wharfie_api_types::docker::plugin::PluginStatus;
@@ -234,6 +235,18 @@ described_endpoints! {
         UpdateSettings = POST "/x/cluster/settings",
             state: Lookup, node: Manager, token: Deny, session: Deny, peer: Deny,
             request: Json<ClusterUpdate>, response: Empty;
+        /// Lists the moves of each service's last rebalancing.
+        ListMoves = GET "/x/cluster/rebalance",
+            state: Response, node: Manager, token: Deny, session: Deny, peer: Deny,
+            request: Empty, response: Json<Vec<MoveStatus>>;
+        /// Starts to spread running containers over the nodes again. Each `target` is `STACK` or `STACK/SERVICE`.
+        Rebalance = POST "/x/cluster/rebalance",
+            state: Lookup, node: Manager, token: Deny, session: Deny, peer: Deny,
+            query: [target], request: Empty, response: Json<RebalancePlan>;
+        /// Describes what a rebalancing would do.
+        PlanRebalance = GET "/x/cluster/rebalance/plan",
+            state: Response, node: Manager, token: Deny, session: Deny, peer: Deny,
+            query: [target], request: Empty, response: Json<RebalancePlan>;
         /// Returns the unlock key, and optionally rotates it or changes autolock first.
         Lock = POST "/x/cluster/lock",
             state: None, node: Manager, token: Deny, session: Deny, peer: Deny,

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use http::StatusCode;
 use scheduler::control_plane::command::{ClusterUpdate, Command, Force, NodeUpdate, Reply};
-use scheduler::control_plane::find_node;
+use scheduler::control_plane::{find_node, preview_rebalance};
+use scheduler::reconcile::rebalance::{self, RebalancePlan};
 use wharfie_api_types::x::cluster::{
     CaView, ClusterInfo, InitRequest, JoinRequest, JoinResponse, LeaveRequest, LockAnswer,
     LockRequest, RotateRequest, Tokens, TokensRequest,
@@ -56,6 +57,12 @@ pub(crate) async fn route(
             context.command(Command::UpdateCluster { update }).await?;
             Ok(Empty)
         },
+        E::ListMoves => Ok(Json(rebalance::moves(&context.state()))),
+        E::Rebalance => {
+            let targets = targets(&request);
+            start_rebalance(&context, targets).await
+        },
+        E::PlanRebalance => Ok(Json(preview_rebalance(&context.state(), &targets(&request))?)),
         E::Lock => Ok(Json(lock(&context, request.json().await?).await?)),
         E::Backup => cluster_backup::download(context, &request),
         E::OmittedFromBackup => cluster_backup::omitted(&context, &request),
@@ -218,6 +225,21 @@ pub(crate) async fn lock(
         stored.map_err(|error| EngineError::internal(&error))?;
     }
     Ok(LockAnswer { unlock_key })
+}
+
+fn targets(request: &ApiRequest) -> Vec<String> {
+    request.params.all("target").map(str::to_owned).collect()
+}
+
+async fn start_rebalance(
+    context: &Context,
+    targets: Vec<String>,
+) -> ApiResult<Json<RebalancePlan>> {
+    let answer = context.command(Command::Rebalance { targets }).await?;
+    let Reply::Rebalancing(plan) = answer.reply else {
+        return Err(EngineError::Internal("the rebalancing has no plan".into()));
+    };
+    Ok(Json(plan))
 }
 
 fn ca(context: &Context) -> ApiResult<Json<CaView>> {

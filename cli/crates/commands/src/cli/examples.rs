@@ -322,6 +322,19 @@ const EXAMPLES: &[(&str, &[Example])] = &[
             ("Make two workers managers", "node promote node2 node3"),
         ],
     ),
+    (
+        "rebalance",
+        &[
+            (
+                "Show which containers would move, and why others stay",
+                "rebalance --dry-run",
+            ),
+            (
+                "Spread only the web service of the shop stack",
+                "rebalance shop/web",
+            ),
+        ],
+    ),
 ];
 
 /// Returns the root command with examples in its own help text and in its subcommands' help texts.

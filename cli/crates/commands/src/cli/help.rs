@@ -63,7 +63,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
     ),
     (
         "Cluster Commands",
-        &["cluster", "join", "leave", "node", "agent"],
+        &["cluster", "join", "leave", "node", "rebalance", "agent"],
     ),
     (
         "Other Commands",

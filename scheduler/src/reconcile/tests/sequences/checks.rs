@@ -104,6 +104,7 @@ impl Run {
         let status = status::of(&self.fleet.state, "shop");
         for service in self.fleet.state.stack_services("shop") {
             let name = &service.spec.name;
+            self.require(!service.is_rebalancing(), "a move never ends");
             let shown = status.services.iter().find(|it| it.name == *name).unwrap();
             let is_busy = matches!(
                 shown.phase,

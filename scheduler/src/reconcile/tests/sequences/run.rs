@@ -174,6 +174,11 @@ impl Run {
             }
             Action::LoseNode(node) => self.fleet.down(node),
             Action::Drain(node) => self.fleet.drain(node),
+            Action::Rebalance => {
+                self.act(Action::RecoverNodes);
+                let targets = Vec::new();
+                self.command(Command::Rebalance { targets });
+            }
             Action::RecoverNodes => {
                 for name in NODES {
                     self.fleet.node(name, |node| {

@@ -171,6 +171,7 @@ fn service(id: ServiceId, tasks: &[&AssignedTask]) -> Option<Service> {
         virtual_addresses_ipv6: BTreeMap::new(),
         spare_attachments: BTreeMap::new(),
         restart: None,
+        rebalance: None,
         job: None,
         created_at,
         updated_at: last.created_at,

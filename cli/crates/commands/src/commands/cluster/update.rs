@@ -42,6 +42,9 @@ pub(super) struct Args {
     /// empty string removes it
     #[arg(long, value_name = "COMMAND")]
     fence_command: Option<String>,
+    /// Rebalance automatically once a node has been available for this long, e.g. `5m`
+    #[arg(long, value_name = "DURATION|off", value_parser = rebalance_after)]
+    rebalance_after: Option<u64>,
     #[arg(long, hide = true)]
     task_history_limit: Option<String>,
     #[arg(long, hide = true)]
@@ -62,6 +65,7 @@ impl Args {
             encrypts_networks: self.encrypt_networks,
             ingress_nodes: self.ingress_nodes,
             fence_command: self.fence_command.map(Secret::new),
+            rebalance_after_millis: self.rebalance_after,
             ..ClusterUpdate::default()
         };
         if update == ClusterUpdate::default() && self.autolock.is_none() {
@@ -121,6 +125,16 @@ fn ingress_nodes(text: &str) -> Result<IngressNodes, &'static str> {
         key: key.to_owned(),
         value: value.to_owned(),
     }))
+}
+
+/// Returns the duration in milliseconds, or 0 for `off`.
+fn rebalance_after(text: &str) -> Result<u64, &'static str> {
+    if text == "off" {
+        return Ok(0);
+    }
+    let duration = parse_duration(text).ok().filter(|it| it.as_secs() >= 1);
+    let duration = duration.ok_or("expected a duration of at least 1s, such as `5m`, or `off`")?;
+    Ok(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX))
 }
 
 fn heartbeat(text: &str) -> Result<u64, String> {

@@ -1,0 +1,131 @@
+//! `rebalance`: spreads running containers over the nodes again, and follows their moves.
+//!
+//! The leader stores and executes the moves, so they continue if the command is interrupted.
+
+use std::collections::BTreeSet;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use hyper::Method;
+use scheduler::reconcile::rebalance::{MoveState, MoveStatus, RebalancePlan, Stay};
+use wharfie_client::{Client, url};
+use wharfie_model::quantity::plural;
+use wharfie_output as output;
+
+use super::CommandResult;
+use crate::error::CliError;
+use crate::project::Context;
+
+const PATH: &str = "/x/cluster/rebalance";
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const CONTINUES: &str = "The moves continue. Repeat the command to follow them.";
+
+/// Spread running containers over the nodes again
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Fail if the moves have not finished after this many seconds; 0 means no limit
+    #[arg(long, value_name = "SECONDS")]
+    wait_timeout: Option<u64>,
+    /// Stacks or services to rebalance [default: the project of -p or -f, otherwise all stacks]
+    #[arg(value_name = "STACK[/SERVICE]")]
+    targets: Vec<String>,
+}
+
+impl Args {
+    pub(crate) async fn run(self, context: &Context) -> CommandResult {
+        let targets = self.targets(context)?;
+        let query: Vec<(&str, &str)> = targets.iter().map(|it| ("target", it.as_str())).collect();
+        let client = context.client().await?;
+        let plan: RebalancePlan = if client.is_dry_run() {
+            client.get(&url(&format!("{PATH}/plan"), &query)).await?
+        } else {
+            client.call_json(Method::POST, &url(PATH, &query)).await?
+        };
+        for Stay {
+            container,
+            node,
+            reason,
+        } in &plan.stays
+        {
+            output::note(format!("Container {container} stays on {node}: {reason}"));
+        }
+        if plan.moves.is_empty() {
+            output::line("Nothing to move.");
+        } else if client.is_dry_run() {
+            (plan.moves.iter()).for_each(|it| output::would(format!("move {}", describe(it))));
+        } else {
+            let seconds = self.wait_timeout.filter(|it| *it > 0).unwrap_or(u64::MAX);
+            let moving = follow(&client, plan.moves);
+            let finished = tokio::time::timeout(Duration::from_secs(seconds), moving).await;
+            finished.map_err(|_| {
+                let waited = plural(seconds, "second");
+                CliError::new(format!("the moves have not finished after {waited}")).hint(CONTINUES)
+            })??;
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+
+    fn targets(&self, context: &Context) -> Result<Vec<String>, CliError> {
+        let global = &context.global;
+        if global.project_name.is_none() && global.files.is_empty() {
+            return Ok(self.targets.clone());
+        }
+        if !self.targets.is_empty() {
+            return Err(
+                CliError::new("-p and -f cannot be combined with the names of stacks")
+                    .hint("Name a service with its stack, as in `wharfie rebalance shop/web`."),
+            );
+        }
+        Ok(vec![context.project_name()?])
+    }
+}
+
+/// Prints the progress of the moves until all have ended. Fails unless all are done.
+async fn follow(client: &Client, mut open: Vec<MoveStatus>) -> Result<(), CliError> {
+    let (total, mut announced, mut unmoved) = (open.len(), BTreeSet::new(), Vec::new());
+    while !open.is_empty() {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let current: Vec<MoveStatus> =
+            (client.get(PATH).await).map_err(|error| CliError::from(error).hint(CONTINUES))?;
+        open.retain(|own| {
+            let is_same =
+                |it: &&MoveStatus| it.number == own.number && it.container == own.container;
+            let (state, reason) = match current.iter().find(is_same) {
+                Some(it) => (it.state, it.reason.as_str()),
+                None => (
+                    MoveState::Canceled,
+                    "its service was removed or rebalanced again",
+                ),
+            };
+            match state {
+                MoveState::Planned => return true,
+                MoveState::Starting | MoveState::Stopping => {
+                    if announced.insert(own.number) {
+                        output::note(format!("Moving {}", describe(own)));
+                    }
+                    return true;
+                }
+                MoveState::Done => output::line(format!("Moved {}", describe(own))),
+                MoveState::Failed | MoveState::Canceled => {
+                    unmoved.push(format!("{}: {reason}", describe(own)));
+                }
+            }
+            false
+        });
+    }
+    if unmoved.is_empty() {
+        return Ok(());
+    }
+    let (count, all, reasons) = (unmoved.len(), plural(total, "move"), unmoved.join("\n  "));
+    Err(
+        CliError::new(format!("{count} of {all} did not complete:\n  {reasons}"))
+            .hint("These containers stay where they are. Repeat the command to try again."),
+    )
+}
+
+fn describe(planned: &MoveStatus) -> String {
+    format!(
+        "{} from {} to {}",
+        planned.container, planned.from, planned.to
+    )
+}

@@ -1,0 +1,42 @@
+//! `rebalance`: selects the services whose containers are [spread again](crate::reconcile::rebalance).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use wharfie_model::service::Service;
+
+use super::command::Reply;
+use super::error::CommandError;
+use super::services;
+use crate::reconcile::rebalance::{self, RebalancePlan};
+use crate::state::{Draft, State};
+
+/// Returns what [`Command::Rebalance`](super::Command::Rebalance) would do.
+///
+/// # Errors
+///
+/// Returns [`CommandError`] for an unknown stack or service.
+pub fn preview_rebalance(state: &State, targets: &[String]) -> Result<RebalancePlan, CommandError> {
+    Ok(rebalance::preview(state, &select(state, targets)?))
+}
+
+pub(super) fn start(draft: &mut Draft<'_>, targets: &[String]) -> Result<Reply, CommandError> {
+    let services = select(draft.state(), targets)?;
+    Ok(Reply::Rebalancing(rebalance::start(draft, &services)))
+}
+
+/// Returns each of the selected services once, in an order that does not depend on the targets.
+fn select(state: &State, targets: &[String]) -> Result<Vec<Arc<Service>>, CommandError> {
+    if targets.is_empty() {
+        return Ok(state.services.values().cloned().collect());
+    }
+    let mut selected = BTreeMap::new();
+    for target in targets {
+        let found = match target.split_once('/') {
+            Some((stack, name)) => services::find(state, stack, &[name.to_owned()])?,
+            None => services::find(state, target, &[])?,
+        };
+        selected.extend(found.into_iter().map(|it| (it.id.clone(), it)));
+    }
+    Ok(selected.into_values().collect())
+}
