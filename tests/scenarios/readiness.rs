@@ -157,3 +157,36 @@ fn a_version_that_crashes_in_its_first_second_gets_no_request() {
     }
     host.wharfie("-p app down -t0").succeeds();
 }
+
+#[test]
+fn a_crash_counts_even_if_its_exit_code_comes_late() {
+    let host = Host::new();
+    let up = |script: &str| {
+        let more = "ports: ['8080:80'], x-wharfie: {min_healthy: 10s}";
+        host.compose("app", &file(script, more), "up -d")
+    };
+    let pids = || {
+        let ids = host.wharfie("-p app ps -q").stdout;
+        Vec::from_iter(
+            ids.lines()
+                .filter_map(|id| host.inspect(id)["State"]["Pid"].as_u64()),
+        )
+    };
+    up("httpd -f -h /etc").succeeds();
+    let old = pids()[0];
+    std::thread::scope(|scope| {
+        let update = scope.spawn(|| up("true; httpd -f -h /etc").fails_with(1));
+        let new = eventually("the new container runs", || {
+            let new = pids().into_iter().find(|pid| ![0, old].contains(pid));
+            new.ok_or_else(String::new)
+        });
+        // A stopped shim is as late as one that waits for a busy disk.
+        let late = format!(
+            "shim=$(ps -o ppid= {new}); kill -STOP $shim; kill -KILL {new}; sleep 12; kill -CONT $shim"
+        );
+        host.shell(&late).succeeds();
+        update.join().unwrap();
+    });
+    assert!(pids().contains(&old));
+    host.wharfie("-p app down -t0").succeeds();
+}

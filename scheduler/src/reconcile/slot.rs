@@ -19,7 +19,8 @@ use wharfie_model::rollout::RolloutPhase;
 use wharfie_model::schedule::JobRun;
 use wharfie_model::service::{DependencyCondition, RestartCondition, Service, ServiceMode};
 use wharfie_model::task::{
-    DesiredState, HealthStatus, LastFailure, StopRequest, Task, TaskState, TaskStatus, WaitsFor,
+    DesiredState, EXITING, HealthStatus, LastFailure, StopRequest, Task, TaskState, TaskStatus,
+    WaitsFor,
 };
 use wharfie_model::time::Timestamp;
 
@@ -527,10 +528,11 @@ fn was_replaced_by(service: &Service, old: &Task, new: &Task) -> bool {
     })
 }
 
-/// Returns whether the container is running, and neither unhealthy nor starting up.
+/// Returns whether the container is running, and neither unhealthy, starting up nor exiting.
 pub fn is_serving(task: &Task) -> bool {
     let health = task.status.health.as_ref();
     task.status.state == TaskState::Running
+        && task.status.reason != EXITING
         && health.is_none_or(|health| health.status == HealthStatus::Healthy)
 }
 

@@ -8,6 +8,7 @@
 //! | [`balancers`] | names, virtual addresses and ingress ports of services |
 //! | [`connections`] | detects when a container accepts connections and when they have closed |
 //! | [`readiness`] | when a container without a health check can take connections |
+//! | [`exiting`] | reports an exit before the disk lets it complete |
 //! | [`api_socket`] | the node's socket in containers that mount an engine socket |
 //! | [`probe`] | health checks of running containers |
 //! | [`hook`] | container lifecycle hooks |
@@ -42,6 +43,7 @@ mod api_socket;
 mod balancers;
 mod bind_copy;
 mod connections;
+mod exiting;
 mod hidden_files;
 mod hook;
 mod hosts;

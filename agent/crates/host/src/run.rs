@@ -130,6 +130,7 @@ impl LinuxHost {
                         "a container setting behaves differently on this host"
                     );
                 }
+                self.watch_for_exit(task, pid);
                 self.forget_health(&task.container).await;
                 let listeners = self.listeners(run, Some(&image), pid);
                 let health = self.register(run, &defaults, listeners.clone(), started_at, None);

@@ -47,6 +47,8 @@ pub struct HostContainer {
     pub phase: ContainerPhase,
     /// Set from the moment the container must be drained.
     pub draining: Option<Draining>,
+    /// The run whose process was seen exiting, and the date of that.
+    pub exiting: Option<(TaskId, Timestamp)>,
     pub stop: Option<Stopping>,
     pub health: Option<Health>,
     pub hooks: Hooks,
@@ -75,6 +77,7 @@ impl HostContainer {
             task,
             phase,
             draining: None,
+            exiting: None,
             stop: None,
             health: None,
             hooks: Hooks::Idle,
@@ -378,6 +381,12 @@ pub enum HostEvent {
         container: ContainerId,
         /// The networks on which the container still has an interface.
         networks: BTreeSet<NetworkId>,
+    },
+    /// The container's process is exiting, as seen at this date. [`Self::Ended`] follows, or was faster.
+    Exiting {
+        container: ContainerId,
+        task: TaskId,
+        at: Timestamp,
     },
     /// A draining container has only idle connections left.
     ConnectionsIdle { container: ContainerId },

@@ -540,6 +540,15 @@ impl<H: Host> NodeLoop<H> {
                     current.networks = Some(networks);
                 }
             }
+            HostEvent::Exiting {
+                container,
+                task,
+                at,
+            } => {
+                if let Some(current) = self.observed.containers.get_mut(&container) {
+                    current.exiting = Some((task, at));
+                }
+            }
             HostEvent::ConnectionsIdle { container } => {
                 let current = self.observed.containers.get_mut(&container);
                 if let Some(draining) = current.and_then(|it| it.draining.as_mut()) {

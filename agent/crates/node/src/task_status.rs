@@ -8,7 +8,9 @@ use wharfie_model::fencing::LEASE_EXPIRED;
 use wharfie_model::id::ContainerId;
 use wharfie_model::join::Namespace;
 use wharfie_model::run::Exit;
-use wharfie_model::task::{DRAINING, DRAINING_IDLE, DesiredState, Fault, TaskState, TaskStatus};
+use wharfie_model::task::{
+    DRAINING, DRAINING_IDLE, DesiredState, EXITING, Fault, TaskState, TaskStatus,
+};
 use wharfie_model::time::Timestamp;
 
 use crate::host::{ContainerPhase, Hooks, HostContainer, Observed, Op};
@@ -95,6 +97,12 @@ pub fn status(
     status.stale_namespace = status.stale_namespace
         || status.state == TaskState::Running
             && (has_stale_namespace(task, own, observed) || has_stale_volumes(task, own, observed));
+    if let Some((_, at)) = own.exiting.as_ref().filter(|(run, _)| *run == task.id) {
+        status.finished_at = status.finished_at.map(|reported| reported.min(*at));
+        if status.state == TaskState::Running && task.desired == DesiredState::Running {
+            status.reason = EXITING.to_owned();
+        }
+    }
     let draining = (own.draining.as_ref())
         .filter(|_| task.is_draining() && status.state == TaskState::Running);
     if draining.is_some_and(|it| it.is_idle) {

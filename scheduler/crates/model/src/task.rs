@@ -175,6 +175,8 @@ pub enum DesiredState {
 pub const DRAINING: &str = "draining connections";
 /// Replaces [`DRAINING`] once all remaining connections have been idle for a moment.
 pub const DRAINING_IDLE: &str = "draining idle connections";
+/// The reason in the status of a running container whose process has begun to exit.
+pub const EXITING: &str = "exiting";
 
 /// The default of [`StopRequest::drain`].
 pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
