@@ -141,17 +141,21 @@ pub(crate) fn packages(files: &Path, results: &mut Results) {
 /// Measures a worker's image store after one version of a layer, and after ten.
 pub(crate) fn versions(files: &Path, results: &mut Results) {
     with_each_release(2, |contender| {
-        let mut measure = |row: &str| {
-            let used = contender.cluster.host(1).disk_usage("data/images");
-            results.add(row, contender.name, used as f64 / 1e6);
-        };
+        let used = || contender.cluster.host(1).disk_usage("data/images");
+        let mut measure = |row: &str| results.add(row, contender.name, used() as f64 / 1e6);
         contender.deploy(&files.join("copy"), 0);
         measure("a worker's disk with one version, MB");
         for version in 1..10 {
             contender.deploy(&files.join("copy"), version);
         }
-        // Unused layers give up their files after ten seconds.
-        std::thread::sleep(secs(15));
+        // Unused layers give up their files in rounds, which are ten seconds apart.
+        for _ in 0..10 {
+            let before = used();
+            std::thread::sleep(secs(20));
+            if used() == before {
+                break;
+            }
+        }
         measure("a worker's disk with ten versions, MB");
     });
 }
