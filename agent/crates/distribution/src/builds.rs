@@ -26,6 +26,17 @@ pub(crate) const OWN_PATH: &str = "/peer/images/own";
 /// A builder that hangs must not hold up a node that has its own image.
 const WARNING_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// The reason why the builders could not be asked.
+#[derive(Debug, thiserror::Error)]
+enum AskError {
+    #[error(
+        "this worker may not use the images of other nodes; to allow it, run `wharfie node update --label-add {BUILDER_LABEL}=true {0}` on a manager"
+    )]
+    NotABuilder(NodeId),
+    #[error("no manager responded")]
+    NoManager,
+}
+
 /// The image that a name stands for among the builders.
 #[derive(Debug)]
 pub struct Lookup<T> {
@@ -75,7 +86,7 @@ impl PeerImages {
                 let doubt = format!("{} did not respond", answers.silent.join(", "));
                 (answers, Some(doubt))
             }
-            Err(reason) => (Answers::default(), Some(reason)),
+            Err(reason) => (Answers::default(), Some(reason.to_string())),
         };
         let mut all = answers.images.iter().map(|(image, _)| image).chain(&local);
         let running = all.find(|it| !it.is_cached && deployed.is_some_and(|of| of.pin == it.pin));
@@ -151,7 +162,9 @@ impl PeerImages {
     pub async fn own_images_of(&self, node: &NodeId) -> Option<Vec<OwnImage>> {
         let address = address_of(self.states.get()?.borrow().nodes.get(node)?)?;
         let peers = self.membership.peers();
-        peers.call(&address, OWN_PATH, &()).await.ok()
+        let listed = peers.call(&address, OWN_PATH, &()).await;
+        (listed.inspect_err(|error| tracing::debug!(%node, %error, "cannot list a node's images")))
+            .ok()
     }
 
     fn is_named_by_user(&self, name: &str) -> bool {
@@ -159,7 +172,7 @@ impl PeerImages {
         image.is_ok_and(|image| !self.images.is_cached(&image.id))
     }
 
-    async fn ask_builders(&self, name: &str, limit: Duration) -> Result<Answers, String> {
+    async fn ask_builders(&self, name: &str, limit: Duration) -> Result<Answers, AskError> {
         if self.membership.role() == Some(Role::Manager) {
             return Ok(self.gather_answers(name, limit).await);
         }
@@ -169,11 +182,8 @@ impl PeerImages {
         // The manager may wait for the other builders.
         match timeout(2 * limit, self.ask_managers(BUILT_PATH, &request)).await {
             Ok(Ok(Some(answers))) => Ok(answers),
-            Ok(Ok(None)) => Err(format!(
-                "this worker may not use the images of other nodes; to allow it, run `wharfie node update --label-add {BUILDER_LABEL}=true {}` on a manager",
-                self.membership.node()
-            )),
-            Ok(Err(_)) | Err(_) => Err("no manager responded".to_owned()),
+            Ok(Ok(None)) => Err(AskError::NotABuilder(self.membership.node().clone())),
+            Ok(Err(_)) | Err(_) => Err(AskError::NoManager),
         }
     }
 
