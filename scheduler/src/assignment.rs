@@ -260,6 +260,9 @@ fn assigned(state: &State, service: &Service, spec: &ServiceSpec, task: &Task) -
             .map(str::to_owned)
             .collect(),
         is_standalone: service.is_standalone(),
+        reports_cpu_for: (service.spec.autoscaled())
+            .and_then(|(settings, _)| settings.cpu)
+            .map(|_| service.id.clone()),
         replaces: task.replaces.clone(),
         former_ports: task.former_ports.clone(),
         restart: spec.restart.clone(),

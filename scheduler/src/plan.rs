@@ -649,7 +649,8 @@ pub fn base(state: &State, stack: &str) -> String {
     let mut digest = Sha256::new();
     for service in state.stack_services(stack) {
         // After `--force-recreate`, two versions differ even if the definition is the same.
-        let row = (&service.spec, service.version, service.removal.is_some());
+        let spec = service.spec.before_autoscaling();
+        let row = (spec, service.version, service.removal.is_some());
         digest.update(serde_json::to_vec(&row).unwrap_or_default());
     }
     for (name, row) in resources(state, stack) {

@@ -1,9 +1,9 @@
 //! Decides which changes bring the actual state to the desired state.
 //!
 //! ```text
-//! nodes ─► rebalance ─► schedule ─► copies ─► services ─► reschedule ─► rollout ─► restart ─► stop ─► gate ─► allocate ─► place ─► evaluate ─► reap ─► handover ─┐
-//!   ▲                                                                                                                                                             │
-//!   └──────────────────────────────────────────────────────────────────────── until nothing changes ──────────────────────────────────────────────────────────────┘
+//! nodes ─► rebalance ─► schedule ─► copies ─► autoscale ─► services ─► reschedule ─► rollout ─► restart ─► stop ─► gate ─► allocate ─► place ─► evaluate ─► reap ─► handover ─┐
+//!   ▲                                                                                                                                                                          │
+//!   └───────────────────────────────────────────────────────────────────────────────────── until nothing changes ──────────────────────────────────────────────────────────────┘
 //! ```
 //!
 //! Each pass adds one kind of change to the draft left by the previous passes. Passes are
@@ -11,6 +11,7 @@
 //! last one stopped.
 
 pub mod allocate;
+pub(crate) mod autoscale;
 pub mod cache;
 pub mod data;
 pub mod disruption;
@@ -77,6 +78,7 @@ fn round(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Option<Timestamp>
     let next_move = rebalance::pass(draft);
     let next_run = schedule::pass(draft);
     let next_expiry = volume_copies::pass(draft);
+    autoscale::pass(draft);
     services::pass(draft);
     reschedule::pass(draft);
     let next_step = rollout::pass(draft, cache);

@@ -98,6 +98,12 @@ pub struct ServiceStatus {
     /// The runs of a scheduled service.
     #[serde(default)]
     pub job: Option<Box<JobState>>,
+    /// Whether `wanted` follows the load.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_autoscaled: bool,
+    /// Whether the service has no replicas until the next request.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_asleep: bool,
 }
 
 /// Progress of a service towards its desired state.

@@ -12,6 +12,7 @@
 //! filters.
 
 mod details;
+mod scaling;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,6 +29,7 @@ use wharfie_model::task::{Task, TaskState};
 use wharfie_model::time::Timestamp;
 
 pub use self::details::ServiceDetails;
+pub use self::scaling::Scaling;
 use crate::backups::failover;
 use crate::reconcile::fencing;
 use crate::reconcile::gate::{Gate, gate_of_task};
@@ -81,6 +83,9 @@ pub struct Why {
     /// The runs of a scheduled service.
     #[serde(default)]
     pub job: Option<Box<JobState>>,
+    /// Set for an autoscaled service.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scaling: Option<Scaling>,
     #[serde(default)]
     pub details: ServiceDetails,
 }
@@ -178,6 +183,7 @@ pub fn of(state: &State, stack: &str, name: &str) -> Option<Why> {
         warnings: warnings(state, service),
         data: data_locations(state, service),
         job: summary.job,
+        scaling: Scaling::of(service),
         details: ServiceDetails::of(state, service),
     })
 }

@@ -197,6 +197,11 @@ fn the_commands_about_updates_work() {
 }
 
 #[test]
+fn the_commands_about_scaling_work() {
+    check_page("docs/how-to/scaling.md");
+}
+
+#[test]
 fn the_commands_about_containers_work() {
     leaves_only_the_default_network(&run_page("docs/how-to/containers.md"));
 }

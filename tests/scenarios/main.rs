@@ -9,6 +9,7 @@ mod access;
 mod address;
 mod attached;
 mod attributes;
+mod autoscale;
 mod backup;
 mod bad_days;
 mod borrowed_volumes;

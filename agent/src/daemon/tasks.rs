@@ -293,6 +293,7 @@ impl Tasks {
         background.spawn(peers::run(host.clone(), manager_link_rx, broken_tunnels_rx).boxed());
         background.spawn(
             load::run(LoadChannels {
+                containers: config.context.containers.clone(),
                 http_ingress: config.context.http_ingress.clone(),
                 assignment_rx: config.assignment_rx.clone(),
                 manager_link_rx: channels.manager_link_rx.clone(),

@@ -176,6 +176,7 @@ impl IngressService {
                 measured: service.is_measured().then(|| MeasuredRoute {
                     service: service.id.clone(),
                     version: versions.min().unwrap_or(service.version),
+                    wake_timeout: service.wake_timeout(),
                 }),
                 ..http::route(service, served.route, addresses)
             }

@@ -31,6 +31,10 @@ pub use wharfie_model::dependency::Dependencies;
 
 /// A command. Service names are keys of the Compose file; an empty list means all services.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "commands are rare, and are queued in a box"
+)]
 pub enum Command {
     /// `up`, `create`, `scale` with a file.
     Deploy {

@@ -89,6 +89,7 @@ pub(super) fn create(
         restart: None,
         rebalance: None,
         job: None,
+        scaling_steps: Vec::new(),
         created_at: draft.now,
         updated_at: draft.now,
         revision: 0,

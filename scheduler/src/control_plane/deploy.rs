@@ -1,6 +1,7 @@
 //! `up`: writes the file's definitions to the state. Unchanged rows are left alone, so `up` is
 //! idempotent.
 
+pub(super) mod autoscale;
 mod borrowers;
 mod check;
 mod images;
@@ -67,6 +68,7 @@ pub(super) fn deploy_because(
     steps::keep_deployed(&before, &mut stack, options);
     let selected = select(&stack, options)?;
     scale(&mut stack, options)?;
+    autoscale::keep_replicas(&before, &mut stack, &selected, options)?;
     bind_ports(&before, &mut stack);
     if options.recreate != Recreate::Never {
         takeover::take_over(draft, &stack, &selected, options)?;
@@ -565,12 +567,16 @@ fn set_service(
         spec.content_digest.clone_from(&old.spec.content_digest);
         spec.volume_templates.clone_from(&old.spec.volume_templates);
         check_container_name_replicas(&spec)?;
+        autoscale::check(&spec, [])?;
     }
     match cause {
         DeploymentCause::Up => mode::check_change(draft.state(), stack, &old, &spec)?,
         DeploymentCause::RollBack(_) => mode::check_rollback(draft.state(), stack, &old, &spec)?,
     }
     let replace = must_replace(draft.state(), &base, &spec, options);
+    if replace {
+        autoscale::wake(&mut spec);
+    }
     let stays_unfinished =
         options.recreate == Recreate::Never || old.rollout.phase == RolloutPhase::Canary;
     if stays_unfinished && !replace && !returns {
@@ -646,6 +652,7 @@ fn set_service(
             job.resume();
         }
     }
+    autoscale::record(&old, &mut service, options, draft.now);
     let slots_to_create = slots_to_create(draft.state(), &service, replace, options.start);
     service.stopped_slots.extend(&slots_to_create);
     (service.removed_slots).retain(|slot| !slots_to_create.contains(slot));
@@ -833,6 +840,7 @@ fn new_service(draft: &mut Draft<'_>, stack: &str, spec: &ServiceSpec, options: 
         restart: None,
         rebalance: None,
         job: None,
+        scaling_steps: Vec::new(),
         created_at: draft.now,
         updated_at: draft.now,
         revision: 0,

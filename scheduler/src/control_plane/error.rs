@@ -7,6 +7,7 @@ use std::fmt;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
+use wharfie_model::autoscale::AutoscaleError;
 use wharfie_model::dependency::Cycle;
 use wharfie_model::id::NodeId;
 use wharfie_model::quantity::plural;
@@ -179,6 +180,20 @@ pub enum CommandError {
     },
     #[error("service `{service}` cannot be scaled")]
     FixedScale { service: String },
+    #[error("service `{service}`: {reason}")]
+    Autoscale {
+        service: String,
+        reason: AutoscaleError,
+    },
+    #[error(
+        "service `{service}` is autoscaled from {min} to {max} replicas, and cannot have {replicas}"
+    )]
+    OutsideAutoscale {
+        service: String,
+        min: u32,
+        max: u32,
+        replicas: u32,
+    },
     #[error("service `{service}` has no completed version to roll back to")]
     NothingToRollBackTo { service: String },
     #[error("stack `{stack}` has no {}", earlier(*.number))]
@@ -414,6 +429,10 @@ impl CommandError {
             Self::OverBudget(_) => Some(
                 "Move the volumes of one replica at a time, raise `max_unavailable` under `x-wharfie`, or stop the service first.".into(),
             ),
+            Self::Autoscale { reason, .. } => Some(format!("In the Compose file, {}.", reason.help())),
+            Self::OutsideAutoscale { service, .. } => Some(format!(
+                "Change `min` and `max` in the Compose file. To stop the service, run `wharfie stop {service}`."
+            )),
             Self::FixedScale { .. } => Some(
                 "The Compose file determines the number of containers of jobs and global services.".into(),
             ),

@@ -155,7 +155,7 @@ pub(super) fn record(
         networks: networks.clone(),
         services: services
             .filter(|service| service.removal.is_none())
-            .map(|service| (service.spec.name.clone(), (*service.spec).clone()))
+            .map(|service| (service.spec.name.clone(), service.spec.before_autoscaling()))
             .collect(),
         ..file.clone()
     };
@@ -373,7 +373,9 @@ pub(super) fn roll_back(
     let mut scale = BTreeMap::new();
     for service in state.stack_services(stack) {
         if let ServiceMode::Replicated { replicas } = service.spec.mode
-            && services.contains_key(&service.spec.name)
+            && let Some(earlier) = services.get(&service.spec.name)
+            // The autoscaler's number is not a choice of the user, and may be zero.
+            && earlier.autoscaled().or(service.spec.autoscaled()).is_none()
         {
             scale.insert(service.spec.name.clone(), replicas);
         }

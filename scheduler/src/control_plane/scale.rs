@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use wharfie_model::autoscale::ScalingCause;
 use wharfie_model::deployment::DeploymentCause;
 use wharfie_model::pre_start;
 use wharfie_model::service::ServiceMode;
 use wharfie_model::task::StopRequest;
 
 use super::command::Reply;
-use super::deploy::{self, steps};
+use super::deploy::{self, autoscale, steps};
 use super::error::CommandError;
 use super::history::{self, HistoryEntry};
 use super::services::{self, RerunScope};
@@ -33,6 +34,11 @@ pub(super) fn scale(
         };
         let service = rollout::pause_if_stalled(draft, &service);
         let mut scaled = service.clone();
+        if let Some((settings, _)) = service.spec.autoscaled().filter(|(_, it)| *it != replicas) {
+            autoscale::check_range(&service.spec.name, &settings, replicas)?;
+            let reason = autoscale::SCALED_BY_USER.to_owned();
+            scaled.rescale(replicas, ScalingCause::Command, reason, draft.now);
+        }
         Arc::make_mut(&mut scaled.spec).mode = ServiceMode::Replicated { replicas };
         deploy::check_scale(draft.state(), &scaled)?;
         scaled.versions.insert(scaled.version, scaled.spec.clone());

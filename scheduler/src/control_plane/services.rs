@@ -190,6 +190,16 @@ pub(super) fn stop_service(
         return Ok(());
     }
     rollout::pause_before_stop(draft, service);
+    // A sleeping service has no slot that could be stopped.
+    let now = draft.now;
+    update(draft, service, |it| {
+        it.wake(
+            "the user stopped the service, which keeps a stopped replica",
+            now,
+        )
+    });
+    let row = draft.state().service(&service.id).cloned();
+    let service = row.as_deref().unwrap_or(service);
     let slots: BTreeSet<u32> = slot::layout(draft.state(), service).into_keys().collect();
     update(draft, service, |service| {
         if !slots.is_subset(&service.stopped_slots) {
@@ -283,7 +293,9 @@ pub(super) fn start(
             .collect();
         let withdrawn = slot::withdrawn(draft.state(), &service);
         await_dependencies(draft, &service);
+        let now = draft.now;
         update(draft, &service, |service| {
+            service.wake("started by the user", now);
             service.resume_slots(existing.into_iter().chain(withdrawn));
             // A global service loses its container on a node that is drained.
             if service.is_on_each_node() {

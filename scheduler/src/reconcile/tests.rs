@@ -1,5 +1,6 @@
 //! Tests container placement, and how containers move when nodes change.
 
+mod autoscale;
 mod colocation;
 mod data;
 mod disruption;

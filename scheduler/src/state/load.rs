@@ -13,6 +13,7 @@ use wharfie_model::time::Timestamp;
 
 use super::State;
 use crate::assignment::is_ingress_node;
+use crate::reconcile::autoscale::{Reading, Trend};
 
 const MAX_AGE: Duration = Duration::from_secs(10 * 60);
 /// For each service and node, so that no node can displace the samples of another one.
@@ -25,6 +26,8 @@ pub struct LoadHistory {
     /// The run and the sequence number of each node's last report.
     last_reports: BTreeMap<NodeId, (u64, u64)>,
     last_at: Timestamp,
+    /// For autoscaled services, whose windows may be longer than their samples are kept.
+    trends: BTreeMap<ServiceId, Trend>,
 }
 
 /// The load of a service on one node, during the `interval` before `at`.
@@ -48,6 +51,15 @@ impl LoadHistory {
             let recent = samples.iter().rev().take_while(move |it| it.at > after);
             recent.map(move |sample| (node, sample))
         })
+    }
+
+    /// Returns the autoscaled services whose load has been reported.
+    pub(crate) fn autoscaled(&self) -> impl Iterator<Item = &ServiceId> {
+        self.trends.keys()
+    }
+
+    pub(crate) fn trend(&self, service: &ServiceId) -> Option<&Trend> {
+        self.trends.get(service)
     }
 
     /// Keeps the parts of a report that the node was asked for. Returns whether there were any.
@@ -85,8 +97,18 @@ impl LoadHistory {
                 load,
             });
             is_recorded = true;
+            self.extend_trend(state, service, now);
         }
         is_recorded
+    }
+
+    fn extend_trend(&mut self, state: &State, service: &Service, now: Timestamp) {
+        if let Some((settings, _)) = service.spec.autoscaled()
+            && let Some(reading) = Reading::of(state, self, service, now)
+        {
+            let trend = self.trends.entry(service.id.clone()).or_default();
+            trend.add(service.revision, reading, settings.scale_down_after(), now);
+        }
     }
 
     fn expire(&mut self, state: &State, now: Timestamp) {
@@ -95,6 +117,9 @@ impl LoadHistory {
             self.services.clear();
         }
         self.last_at = now;
+        (self.trends).retain(|id, _| {
+            (state.services.get(id)).is_some_and(|it| it.spec.autoscaled().is_some())
+        });
         (self.last_reports).retain(|node, _| state.nodes.contains_key(node));
         self.services.retain(|id, nodes| {
             nodes.retain(|_, samples| {
@@ -114,8 +139,15 @@ fn credible(
     node: &NodeId,
     mut load: ServiceLoad,
 ) -> Option<ServiceLoad> {
+    (load.cpu_millis).retain(|id, _| {
+        let task = state.tasks.get(id);
+        task.is_some_and(|task| task.service == service.id && task.node.as_ref() == Some(node))
+    });
     if !is_ingress_node(state, node) {
-        return None;
+        return (!load.cpu_millis.is_empty()).then(|| ServiceLoad {
+            cpu_millis: load.cpu_millis,
+            ..ServiceLoad::default()
+        });
     }
     let requests = &mut load.requests;
     requests.retain(|(version, counts)| {

@@ -68,6 +68,7 @@ pub(crate) fn service(name: &str) -> Service {
         restart: None,
         rebalance: None,
         job: None,
+        scaling_steps: Vec::new(),
         created_at: Timestamp::EPOCH,
         updated_at: Timestamp::EPOCH,
         revision: 0,

@@ -115,6 +115,7 @@ fn service(number: u8, version: u64, replicas: u32, memory: u64) -> Arc<Service>
         restart: None,
         rebalance: None,
         job: None,
+        scaling_steps: Vec::new(),
         created_at: Timestamp::EPOCH,
         updated_at: Timestamp::EPOCH,
         revision: 0,

@@ -225,6 +225,8 @@ fn empty_status(service: &Service) -> ServiceStatus {
         can_roll_back: false,
         rollout: None,
         job: service.job.clone().filter(|_| service.is_scheduled()),
+        is_autoscaled: spec.autoscaled().is_some(),
+        is_asleep: service.is_asleep(),
     }
 }
 

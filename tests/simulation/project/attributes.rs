@@ -256,6 +256,8 @@ fn update_config(random: &mut Random) -> Option<UpdateConfig> {
 fn update_policy(random: &mut Random) -> UpdatePolicy {
     UpdatePolicy {
         bind_backups: [].into(),
+        // Simulated hosts report no load.
+        autoscale: None,
         min_healthy: duration(random, 2000),
         start_timeout: duration(random, 5000),
         progress_deadline: duration(random, 8000),

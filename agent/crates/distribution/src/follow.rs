@@ -165,7 +165,9 @@ async fn follow(
         by: format!("new image {}", container.image),
         ..DeployOptions::default()
     };
-    if let ServiceMode::Replicated { replicas } = service.spec.mode {
+    if let ServiceMode::Replicated { replicas } = service.spec.mode
+        && service.spec.autoscaled().is_none()
+    {
         options.scale.insert(name, replicas);
     }
     deploy(last.definition.clone(), options).await

@@ -32,6 +32,7 @@ use wharfie_sys::listener::ConnectionPermit;
 
 use super::body::SharedBody;
 use super::http1::ContainerBody;
+use super::in_flight::Flight;
 use super::reply::Reply;
 use super::requests::RequestCounters;
 use super::table::Route;
@@ -70,6 +71,8 @@ pub(super) struct AccessLine {
     host: Option<HeaderValue>,
     route: Option<Arc<Route>>,
     started: Instant,
+    /// The request is in flight until its line is written.
+    _flight: Option<Flight>,
 }
 
 impl AccessLine {
@@ -83,6 +86,7 @@ impl AccessLine {
             referer: header(header::REFERER),
             agent: header(header::USER_AGENT),
             host: header(header::HOST),
+            _flight: route.as_deref().and_then(Route::enter),
             route,
             started: Instant::now(),
         }

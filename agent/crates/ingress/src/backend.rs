@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use wharfie_model::assignment::PeerState;
 
 use super::ejection::{Failure, Failures};
+use super::in_flight::Gauges;
 use super::meter::Meters;
 
 /// A container's port.
@@ -31,6 +32,7 @@ pub(super) struct Backend {
 pub(super) struct Backends {
     known: HashMap<SocketAddr, Weak<Backend>>,
     pub(super) meters: Meters,
+    pub(super) gauges: Gauges,
 }
 
 /// Containers that take turns.

@@ -13,6 +13,8 @@ pub(super) enum Request {
     CountRequests,
     /// Answered with the [`LoadReport`](wharfie_model::load::LoadReport) since the last such request.
     TakeLoad,
+    /// Answered with `null` as soon as a request waits for a sleeping service, and has not been taken.
+    AwaitWaiting,
     /// Gets no reply; the connection closes when the process exits.
     Watch,
 }

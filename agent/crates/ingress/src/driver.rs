@@ -133,6 +133,15 @@ impl IngressProcess {
         self.companion.try_request(&Request::TakeLoad, limit).await
     }
 
+    /// Returns true as soon as a request waits for a sleeping service, unless [`Self::take_load`] has
+    /// reported it. Returns false after `limit`, or if the process is not running.
+    pub async fn await_waiting_request(&self, limit: Duration) -> bool {
+        let reply = self
+            .companion
+            .try_request::<()>(&Request::AwaitWaiting, limit);
+        reply.await.is_some()
+    }
+
     async fn start_and_configure(&self, wanted: &HttpIngress) -> Result<Applied, IngressError> {
         if let Ok(applied) = self.configure(wanted).await
             && applied.program == self.program

@@ -25,6 +25,7 @@
 //! | [`tls`], [`certificate`] | selects the certificate; reads and ranks certificates |
 //! | [`access_log`], [`requests`] | one log line per request, and request counters |
 //! | [`meter`] | the requests of each version, for load reports |
+//! | [`in_flight`] | the requests in flight, and those that wait for a sleeping service |
 //!
 //! This crate never reads the cluster state or orders a certificate: the host gives it routes and
 //! keys.
@@ -60,6 +61,7 @@ mod framing;
 mod headers;
 mod http1;
 mod http2;
+mod in_flight;
 mod meter;
 mod privileges;
 mod process;

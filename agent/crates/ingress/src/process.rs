@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nix::sys::socket::MsgFlags;
+use tokio::io::AsyncReadExt as _;
 use tokio::net::{TcpListener, UnixStream};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
@@ -131,7 +132,12 @@ async fn serve(
                 let _ = companion::reply(&mut stream, &requests.all()).await;
             }
             Some((mut stream, Request::TakeLoad)) => {
-                let _ = companion::reply(&mut stream, &backends.meters.take()).await;
+                let mut load = backends.meters.take();
+                backends.gauges.take(&mut load);
+                let _ = companion::reply(&mut stream, &load).await;
+            }
+            Some((stream, Request::AwaitWaiting)) => {
+                tasks::spawn(reply_after(backends.gauges.alarm(), stream));
             }
             Some((stream, Request::Watch)) => watchers.push(stream),
             None => {}
@@ -154,6 +160,17 @@ async fn serve(
 async fn receive(mut stream: UnixStream) -> Option<(UnixStream, Request)> {
     let request = companion::receive(&mut stream).await.ok()?;
     Some((stream, request))
+}
+
+/// Replies once something has happened, unless the node closes the connection first.
+async fn reply_after(event: impl Future<Output = ()>, mut stream: UnixStream) {
+    let has_happened = tokio::select! {
+        () = event => true,
+        _ = stream.read_u8() => false,
+    };
+    if has_happened {
+        let _ = companion::reply(&mut stream, &()).await;
+    }
 }
 
 /// One of [`INGRESS_PORTS`].

@@ -28,6 +28,7 @@ use wharfie_sys::tasks;
 use super::access_log::{AccessLine, AccessLog, LoggedBody};
 use super::body::SharedBody;
 use super::http1::ContainerBody;
+use super::in_flight::Flight;
 use super::reply::{Reply, redirect, text, unknown};
 use super::retry::{self, Clients, Outgoing};
 use super::table::{Route, RouteTable, host_name};
@@ -178,7 +179,8 @@ impl Proxy {
         headers::join_cookies(&mut parts.headers);
         let upgrade = protocol.map(|protocol| {
             headers::set_upgrade(&mut parts.headers, protocol);
-            upgrade
+            let route = self.route_of(authority, &parts.uri);
+            (upgrade, route.as_deref().and_then(Route::enter))
         });
         let (host, uri) = (host_name(authority), parts.uri.clone());
         let outgoing = Outgoing {
@@ -203,7 +205,7 @@ impl Proxy {
     fn pass_on(
         &self,
         mut response: Response<ContainerBody>,
-        client: Option<OnUpgrade>,
+        client: Option<(OnUpgrade, Option<Flight>)>,
         origin: &Origin,
     ) -> Reply {
         if framing::has_other_coding(response.headers()) {
@@ -214,12 +216,12 @@ impl Proxy {
         *response.version_mut() = Version::HTTP_11;
         let protocol = headers::remove_hop_by_hop(response.headers_mut());
         if response.status() == StatusCode::SWITCHING_PROTOCOLS
-            && let Some((protocol, client)) = protocol.zip(client)
+            && let Some((protocol, (client, flight))) = protocol.zip(client)
         {
             let server = hyper::upgrade::on(&mut response);
             let (upgraded, permit) = (self.upgraded.clone(), origin.permit.clone());
             tasks::spawn(async move {
-                let _upgraded = upgraded;
+                let _open = (upgraded, flight);
                 if let (Ok(client), Ok(server)) = tokio::join!(client, server) {
                     let joined = join(TokioIo::new(client), TokioIo::new(server));
                     permit.evicted.run_until_cancelled(joined).await;

@@ -3,6 +3,7 @@
 //! | event | the request |
 //! |---|---|
 //! | the service has no running container | waits for one, then gets 503 |
+//! | the service is asleep | wakes it, and waits longer |
 //! | a container refuses the connection, or the HTTP/2 stream | goes to the next container, for every method |
 //! | a container closes the connection without responding | is repeated once if it is idempotent, and otherwise gets 502 |
 //! | the container's host stops responding | goes to the next container if it is idempotent, and otherwise gets 502 once the host is dead |
@@ -28,6 +29,7 @@ use super::ejection::Failure;
 use super::framing;
 use super::http1::{self, ContainerBody, Http1Client};
 use super::http2::{self, Http2Client};
+use super::in_flight::Gauge;
 use super::meter::{Measurement, Meter};
 use super::reply::{Reply, bad_body, broken_off, unavailable, unknown};
 use super::table::{Route, RouteTable};
@@ -36,6 +38,8 @@ use super::table::{Route, RouteTable};
 const MAX_WAIT: Duration = Duration::from_secs(10);
 /// Retry interval after all containers have refused the connection.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// The first such interval for a service that wakes up. A small program listens within milliseconds.
+const MIN_RETRY_INTERVAL: Duration = Duration::from_millis(2);
 
 /// A request as the containers get it.
 pub(super) struct Outgoing<'a> {
@@ -97,10 +101,10 @@ impl Clients {
     ) -> (Result<Response<ContainerBody>, Reply>, Option<SocketAddr>) {
         let body = &request.body;
         let is_idempotent = is_idempotent(&request.parts.method, &request.parts.headers);
-        let deadline = Instant::now() + MAX_WAIT;
+        let started = Instant::now();
         let mut tried = Tried::default();
         loop {
-            let (backend, protocol) = match self.backend(request, &mut tried, deadline).await {
+            let (backend, protocol) = match self.backend(request, &mut tried, started).await {
                 Ok(found) => found,
                 Err(reply) => return (Err(reply), None),
             };
@@ -174,9 +178,10 @@ impl Clients {
         &self,
         request: &Outgoing<'_>,
         tried: &mut Tried,
-        deadline: Instant,
+        started: Instant,
     ) -> Result<(Arc<Backend>, BackendProtocol), Reply> {
         let mut table = self.table.clone();
+        let mut waiting = None;
         loop {
             let current = table.borrow_and_update().clone();
             let Some(route) = current.route(request.host, request.path) else {
@@ -188,13 +193,22 @@ impl Clients {
                 }
                 return Ok((backend, route.protocol));
             }
-            let left = deadline.saturating_duration_since(Instant::now());
+            let waited = started.elapsed();
+            let left = route
+                .wake_timeout
+                .unwrap_or(MAX_WAIT)
+                .saturating_sub(waited);
             if left.is_zero() {
                 return Err(unavailable(route));
             }
             tried.refused.clear();
             let pause = if route.pool.backends.is_empty() {
+                if route.wake_timeout.is_some() && waiting.is_none() {
+                    waiting = route.gauge.as_ref().map(Gauge::wait);
+                }
                 left
+            } else if route.wake_timeout.is_some() {
+                left.min((waited / 16).clamp(MIN_RETRY_INTERVAL, RETRY_INTERVAL))
             } else {
                 left.min(RETRY_INTERVAL)
             };

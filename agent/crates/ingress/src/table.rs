@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use rustls::sign::CertifiedKey;
 use wharfie_model::assignment::{AssignedRoute, HttpIngress, HttpsPolicy};
@@ -13,6 +14,7 @@ use wharfie_sys::error_chain::ErrorChain;
 
 use super::backend::{Backends, Pool};
 use super::certificate::{certified_key, challenge_key, preference};
+use super::in_flight::{Flight, Gauge};
 use super::meter::Meter;
 
 #[derive(Debug, Default)]
@@ -34,6 +36,9 @@ pub(super) struct Route {
     pub(super) pool: Pool,
     /// Counts the requests of the pool, if the leader asks for them.
     pub(super) meter: Option<Meter>,
+    pub(super) gauge: Option<Arc<Gauge>>,
+    /// How long a request waits for a container, if the service may be asleep.
+    pub(super) wake_timeout: Option<Duration>,
     pub(super) protocol: BackendProtocol,
     path: String,
     https: HttpsPolicy,
@@ -176,10 +181,17 @@ impl Route {
             pool: backends.pool(&route.backends),
             meter: (route.measured.as_ref())
                 .map(|it| backends.meters.meter(&it.service, it.version, None)),
+            gauge: (route.measured.as_ref()).map(|it| backends.gauges.gauge(&it.service)),
+            wake_timeout: route.measured.as_ref().and_then(|it| it.wake_timeout),
             protocol: route.protocol,
             path: route.path.clone(),
             https: route.https,
         }
+    }
+
+    /// Counts a request as in flight, if the service is measured.
+    pub(super) fn enter(&self) -> Option<Flight> {
+        self.gauge.as_ref().map(Gauge::enter)
     }
 
     /// Returns the route's stack and service names.

@@ -274,6 +274,7 @@ fn targets(intent: Intent, stack: &StackStatus) -> BTreeSet<&str> {
         };
         changes_schedule
             || service.has_withdrawn_containers
+            || service.is_asleep
             || service.containers.iter().any(is_affected)
     };
     let services = stack.services.iter().filter(is_target);
@@ -304,12 +305,14 @@ pub(crate) fn with_containers(stack: &StackStatus) -> impl Iterator<Item = &str>
         .map(|service| service.name.as_str())
 }
 
-/// Returns the names of the services that have containers, or get them on a schedule.
+/// Returns the names of the services that have containers, or get them on a schedule or a request.
 pub(crate) fn with_containers_or_schedule(stack: &StackStatus) -> impl Iterator<Item = &str> {
     stack
         .services
         .iter()
-        .filter(|service| !service.containers.is_empty() || service.job.is_some())
+        .filter(|service| {
+            !service.containers.is_empty() || service.job.is_some() || service.is_asleep
+        })
         .map(|service| service.name.as_str())
 }
 

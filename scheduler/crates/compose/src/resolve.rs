@@ -3,6 +3,7 @@
 //! The tree is in canonical form, so that nearly all values are valid. Values that the schema treats as plain
 //! strings (addresses, restart policies, namespaces) are parsed and checked here.
 
+mod autoscale;
 mod build;
 mod container;
 mod deploy;
@@ -64,6 +65,7 @@ pub(super) fn stack(
     resolver.check_shared_binds();
     let mut services = resolver.services(&secrets, &configs);
     resolver.pre_start(&mut services);
+    resolver.check_autoscaled(&services);
     let builds = resolver.builds(&secrets);
     let mut stack = Stack {
         name: context.name.to_owned(),

@@ -17,7 +17,7 @@ use crate::cluster::Secret;
 use crate::container::{ContainerSpec, Protocol};
 use crate::fencing::Autonomy;
 use crate::http_route::BackendProtocol;
-use crate::id::{ContainerId, NetworkId, NodeId, TaskId};
+use crate::id::{ContainerId, NetworkId, NodeId, ServiceId, TaskId};
 use crate::join::Join;
 use crate::load::MeasuredRoute;
 use crate::network::{Ipv6Subnet, NetworkDriver, ParentInterface};
@@ -139,6 +139,9 @@ pub struct AssignedTask {
     /// starting it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_standalone: bool,
+    /// The service for which the node reports the container's CPU usage, if it is scaled by it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reports_cpu_for: Option<ServiceId>,
     pub replaces: Option<ContainerId>,
     /// The host ports that the slot had before this run. The container prefers them to the other
     /// ports of a range.

@@ -19,6 +19,8 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod assignment;
+pub mod autoscale;
+pub mod autoscale_check;
 pub mod backup;
 pub mod cluster;
 pub mod container;

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::id::ServiceId;
+use crate::id::{ServiceId, TaskId};
 use crate::service::Service;
 
 /// The upper bounds of [`RequestCounts::by_latency`], in milliseconds.
@@ -42,6 +42,25 @@ pub struct ServiceLoad {
     /// The requests that the node's ingress has finished, for each version that it routes to.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub requests: Vec<(u64, RequestCounts)>,
+    /// Absent if the node's ingress does not route to the service.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub in_flight: Option<InFlight>,
+    /// The CPU usage of the node's own tasks during the last second, in thousandths of a CPU.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub cpu_millis: BTreeMap<TaskId, u32>,
+}
+
+/// The requests that have begun, and whose responses have not ended.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct InFlight {
+    /// The time that all requests together were in flight. Divided by the report's interval, it is
+    /// their average number.
+    pub time: Duration,
+    /// The requests that are waiting for a sleeping service now.
+    pub waiting: u32,
+    /// How long no request has been in flight. It spans reports, so a lost one hides no request.
+    pub idle_for: Duration,
 }
 
 /// Finished requests, each counted for the container that was asked first.
@@ -65,12 +84,15 @@ pub struct MeasuredRoute {
     pub service: ServiceId,
     /// The version that requests to the route's backends are counted for: the oldest among them.
     pub version: u64,
+    /// Set if the service may be asleep: a request waits this long for it, and is reported at once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wake_timeout: Option<Duration>,
 }
 
 impl Service {
     /// Returns whether decisions about the service depend on its load, so that nodes report it.
     pub fn is_measured(&self) -> bool {
-        self.open_canary().is_some()
+        self.open_canary().is_some() || self.spec.autoscaled().is_some()
     }
 }
 
@@ -78,6 +100,8 @@ impl ServiceLoad {
     /// Returns whether nothing has happened. Such a report is not urgent.
     pub fn is_idle(&self) -> bool {
         self.requests.iter().all(|(_, counts)| counts.total == 0)
+            && (self.in_flight).is_none_or(|it| it.time.is_zero() && it.waiting == 0)
+            && self.cpu_millis.is_empty()
     }
 
     /// Returns the requests of a version, or `None` if the node did not route to it.

@@ -1,6 +1,7 @@
 //! A service: its spec, its number of containers, and the settings that replace and restart them.
 
 mod moves;
+mod scaling;
 mod update;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,6 +22,7 @@ use super::schedule::{JobState, Schedule};
 use super::task::{StopRequest, WaitsFor};
 use super::time::Timestamp;
 use super::volume::VolumeSpec;
+use crate::autoscale::{Autoscale, ScalingStep};
 use crate::backup::BackupPolicy;
 
 /// Docker Compose label that holds a resource's project.
@@ -239,6 +241,8 @@ pub struct UpdatePolicy {
     /// See [`Service::max_unavailable`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_unavailable: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub autoscale: Option<Autoscale>,
     /// Interval for polling the registry for a new image with the same name.
     pub follow: Option<Duration>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -379,6 +383,9 @@ pub struct Service {
     /// The runs of a service with a schedule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub job: Option<Box<JobState>>,
+    /// The last steps of an autoscaled service, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub scaling_steps: Vec<ScalingStep>,
     pub created_at: Timestamp,
     pub updated_at: Timestamp,
     /// The number of changes to `spec`, including changes that need no new containers.

@@ -89,6 +89,9 @@ pub(crate) fn is_single_writer(state: &State, task: &Task) -> bool {
 }
 
 pub(crate) fn has_one_replica(spec: &ServiceSpec) -> bool {
+    if let Some((settings, _)) = spec.autoscaled() {
+        return settings.max <= 1;
+    }
     matches!(
         spec.mode,
         ServiceMode::Replicated { replicas: 0 | 1 }

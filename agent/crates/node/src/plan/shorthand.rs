@@ -37,6 +37,7 @@ pub fn task(id: &str, desired: DesiredState) -> AssignedTask {
         autonomy: Default::default(),
         depends_on: Vec::new(),
         is_standalone: false,
+        reports_cpu_for: None,
         replaces: None,
         former_ports: BTreeMap::new(),
         restart: RestartPolicy::default(),

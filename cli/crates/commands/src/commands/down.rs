@@ -623,7 +623,8 @@ fn warn_of_orphans(project: &ProjectNames, stack: &StackStatus) {
 fn warn_of_dependents(stack: &StackStatus, removed: &[String]) {
     let dependents: Vec<&str> = (stack.services.iter())
         .filter(|service| {
-            service.wanted > 0 && converge::is_dependent(stack, &service.name, removed)
+            (service.wanted > 0 || service.is_asleep)
+                && converge::is_dependent(stack, &service.name, removed)
         })
         .map(|service| service.name.as_str())
         .collect();

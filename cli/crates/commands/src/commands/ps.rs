@@ -253,6 +253,9 @@ fn print_service_notes(stack: &StackStatus, names: &[String]) {
         if let Some(rollout) = &service.rollout {
             output::note(format!("{}: {}", service.name, rollout.text));
         }
+        if service.is_asleep {
+            output::note(format!("{}: asleep until the next request", service.name));
+        }
         let mut unplaced = service.containers.iter();
         let is_unplaced = |container: &&ContainerStatus| container.state == TaskState::Pending;
         if let Some(first) = unplaced.find(is_unplaced) {

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use futures::future::join_all;
 use jiff::Timestamp;
 use scheduler::status::ServicePhase;
-use scheduler::why::{FAILURES, Failure, NodeEligibility, Waiting, Why};
+use scheduler::why::{FAILURES, Failure, NodeEligibility, Scaling, Waiting, Why};
 use wharfie_api_types::docker::container::ContainerSummary;
 use wharfie_api_types::docker::system::SystemInfo;
 use wharfie_api_types::x::stack::FormerLog;
@@ -238,6 +238,9 @@ fn text(why: &Why, lines: &[LastLine], now: Timestamp) -> String {
     for location in &why.data {
         text.push_str(&format!("  {location}\n"));
     }
+    if let Some(scaling) = &why.scaling {
+        text.push_str(&scaling_lines(scaling, now));
+    }
     text.push_str(&node_table(why, now));
     if !why.unreachable_peers.is_empty() {
         text.push('\n');
@@ -269,6 +272,9 @@ fn headline(why: &Why) -> String {
         ..
     } = why;
     let counted = match wanted {
+        0 if why.scaling.as_ref().is_some_and(|it| it.is_asleep) => {
+            format!("{service}: asleep until the next request")
+        }
         0 => format!("{service}: no containers desired"),
         wanted => format!("{service}: {running} of {wanted} running"),
     };
@@ -283,6 +289,25 @@ fn headline(why: &Why) -> String {
         }
         (_, reason) => format!("{counted}: {reason}\n"),
     }
+}
+
+fn scaling_lines(scaling: &Scaling, now: Timestamp) -> String {
+    let mut text = String::new();
+    for note in &scaling.notes {
+        text.push_str(&format!("  {note}\n"));
+    }
+    if !scaling.steps.is_empty() {
+        text.push_str("\nRecent scaling:\n");
+    }
+    for step in &scaling.steps {
+        let change = match (step.from, step.to) {
+            (from, to) if from == to => format!("kept {to}"),
+            (from, to) => format!("{from} → {to}"),
+        };
+        let at = elapsed(step.at, now);
+        text.push_str(&format!("  {change}, {at} ago: {}\n", step.reason));
+    }
+    text
 }
 
 fn waiting_line(waiting: &Waiting, now: Timestamp) -> String {

@@ -43,7 +43,7 @@ fn started<'a>(stack: &'a StackStatus, scope: &[String]) -> Option<&'a ServiceSt
 fn is_wanted(service: &ServiceStatus, scope: &[String]) -> bool {
     // A scheduled service only has containers intermittently, and `kill` leaves the schedule alone.
     (scope.is_empty() || scope.contains(&service.name))
-        && service.wanted > 0
+        && (service.wanted > 0 || service.is_asleep)
         && service.job.is_none()
         && service.phase != ServicePhase::Removing
 }
@@ -92,6 +92,7 @@ impl<'a> Scales<'a> {
         self.first.get_or_init(|| {
             (stack.services.iter())
                 .filter(|service| self.services.contains(service.name.as_str()))
+                .filter(|service| !service.is_autoscaled)
                 .map(|service| (service.name.clone(), service.wanted))
                 .collect()
         });

@@ -210,7 +210,10 @@ fn details_hint(causes: &[&ServiceStatus], status: &StackStatus) -> String {
         container.start_error.is_none() && container.state != TaskState::Rejected
     };
     let is_stopped_dependency = |other: &ServiceStatus| {
-        service.depends_on.contains(&other.name) && other.wanted == 0 && other.job.is_none()
+        service.depends_on.contains(&other.name)
+            && other.wanted == 0
+            && other.job.is_none()
+            && !other.is_asleep
     };
     let is_held_back = failed_containers(service).next().is_none()
         && (service.containers.iter()).any(|container| container.state == TaskState::Pending)

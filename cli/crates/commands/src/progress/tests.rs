@@ -64,6 +64,8 @@ fn service(name: &str, shorthand: &str) -> ServiceStatus {
         can_roll_back: false,
         rollout: None,
         job: None,
+        is_autoscaled: false,
+        is_asleep: false,
     }
 }
 

@@ -11,7 +11,7 @@ use wharfie_model::service::{
 };
 use wharfie_syntax::suggest::nearest;
 
-use super::{Resolver, at, count, duration, flag};
+use super::{Resolver, at, autoscale, count, duration, flag};
 use crate::document::Node;
 
 pub(super) fn mode(service: &Node) -> ServiceMode {
@@ -19,6 +19,7 @@ pub(super) fn mode(service: &Node) -> ServiceMode {
     let replicas = deploy
         .and_then(|deploy| count(deploy, "replicas"))
         .or_else(|| count(service, "scale"))
+        .or_else(|| autoscale::first_replicas(service))
         .unwrap_or(1);
     match at(service, "deploy.mode").and_then(Node::as_str) {
         Some("global") => ServiceMode::Global,

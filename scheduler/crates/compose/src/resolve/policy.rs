@@ -15,8 +15,9 @@ use crate::lint::Allowances;
 use crate::lint::Rule;
 
 /// The keys of `x-wharfie` in a service.
-pub(crate) const SERVICE_SETTINGS: [&str; 15] = [
+pub(crate) const SERVICE_SETTINGS: [&str; 16] = [
     "allow",
+    "autoscale",
     "backup",
     "canary",
     "ingress",
@@ -48,6 +49,7 @@ impl Resolver<'_> {
             progress_deadline: self.policy_duration(settings, "progress_deadline"),
             drain_timeout: self.policy_duration(settings, "drain_timeout"),
             max_unavailable: self.max_unavailable(service, settings),
+            autoscale: self.autoscale(service),
             follow: self.follow(settings),
             canary: self.canary(service, settings),
             backup: self.backup(settings),

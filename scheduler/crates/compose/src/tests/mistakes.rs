@@ -1,5 +1,6 @@
 //! Snapshots of complete error messages for common mistakes.
 
+mod autoscale;
 mod reference;
 mod service;
 mod storage;

@@ -159,6 +159,7 @@ impl Service {
         service.versions.insert(previous, spec.clone());
         service.spec = spec;
         service.mark_updated(start.at);
+        service.adjust_scaling_to_rollback(start.at);
         Some(service)
     }
 

@@ -173,6 +173,7 @@ fn service(id: ServiceId, tasks: &[&AssignedTask]) -> Option<Service> {
         restart: None,
         rebalance: None,
         job: None,
+        scaling_steps: Vec::new(),
         created_at,
         updated_at: last.created_at,
         revision: 0,

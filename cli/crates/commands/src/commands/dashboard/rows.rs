@@ -103,6 +103,7 @@ fn service_row(service: &ServiceView) -> Row<'_> {
         }
         ServicePhase::Settled if running > 0 => (Condition::Good, "running"),
         ServicePhase::Settled if status.job.is_some() => (Condition::Idle, "scheduled"),
+        ServicePhase::Settled if status.is_asleep => (Condition::Idle, "asleep"),
         ServicePhase::Settled if status.wanted == 0 => (Condition::Idle, "stopped"),
         ServicePhase::Settled => (Condition::Idle, "exited"),
         ServicePhase::Progressing => (Condition::Changing, "changing"),

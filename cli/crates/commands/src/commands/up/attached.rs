@@ -435,7 +435,8 @@ impl AttachedSession<'_> {
 
     fn has_ended(&self, service: &ServiceStatus) -> bool {
         let is_shutdown = self.shutdown.is_some();
-        if !is_shutdown && service.job.as_ref().is_some_and(|job| !job.is_stopped) {
+        let is_scheduled = service.job.as_ref().is_some_and(|job| !job.is_stopped);
+        if !is_shutdown && (is_scheduled || service.is_asleep) {
             return false;
         }
         let is_changing = matches!(
