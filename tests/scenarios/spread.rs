@@ -27,8 +27,7 @@ fn containers_reach_each_other_across_hosts_and_every_host_serves_a_published_po
         .compose("app", STACK, "up -d --wait")
         .succeeds();
 
-    // Two hosts each run one container and serve from it. The first host has none, and alternates
-    // between them.
+    // Two hosts each run one container. The first host has none.
     let ask = |index: usize| {
         let (answer, _) = cluster.within(secs(60), "the published port is answered", || {
             let ran = cluster
@@ -41,16 +40,30 @@ fn containers_reach_each_other_across_hosts_and_every_host_serves_a_published_po
         });
         answer
     };
-    // The other hosts also learn that a container is serving, and may learn it first.
-    let ((second, third), _) = cluster.within(secs(60), "each answers with its own", || {
-        let (second, third) = (ask(1), ask(2));
-        (second != third)
-            .then(|| (second.clone(), third))
-            .ok_or_else(|| format!("both answered {second}"))
-    });
-    let both = BTreeSet::from([second, third]);
-    let answers: BTreeSet<String> = (0..6).map(|_| ask(0)).collect();
-    assert_eq!(answers, both);
+    let answers_of = |index: usize| (0..6).map(|_| ask(index)).collect::<BTreeSet<_>>();
+    let wait_for_counts = |what: &str, expected: [usize; 3]| {
+        cluster.within(secs(60), what, || {
+            let answers = [0, 1, 2].map(answers_of);
+            let counts = answers.each_ref().map(BTreeSet::len);
+            (counts == expected)
+                .then_some(())
+                .ok_or_else(|| format!("{answers:?}"))
+        });
+    };
+    wait_for_counts("every host alternates between both", [2, 2, 2]);
+    let both = answers_of(0);
+
+    let local = STACK.replacen(
+        "    ports:",
+        "    x-wharfie: {prefer_local: true}\n    ports:",
+        1,
+    );
+    cluster
+        .host(0)
+        .compose("app", &local, "up -d --wait")
+        .succeeds();
+    wait_for_counts("a host with a container uses only that", [2, 1, 1]);
+    assert_eq!(&answers_of(1) | &answers_of(2), both);
 
     // A host reaches its own container through another host.
     let through_first = format!("curl -sf --max-time 30 http://{}:8080", cluster.address(0));

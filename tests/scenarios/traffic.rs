@@ -243,6 +243,7 @@ services:
         while True:
             server.sendto(socket.gethostname().encode(), server.recvfrom(100)[1])
     ports: ['7000:7000/udp']
+    x-wharfie: {prefer_local: true}
 ";
     let cluster = Cluster::of(1, 1);
     let manager = cluster.host(0);
@@ -275,6 +276,18 @@ services:
         let [one, other] = [0, 1].map(|node| ask(&open(node, "127.0.0.1")));
         (one != other).then_some(()).ok_or_else(String::new)
     });
+    assert_eq!(names(), first);
+
+    let spread = FILE.replace("prefer_local: true", "");
+    manager
+        .compose("app", &spread, "up -d --scale echo=2")
+        .succeeds();
+    for (node, address) in [(0, "127.0.0.1"), (1, "::1")] {
+        eventually("new flows reach both containers", || {
+            let [one, other] = [(); 2].map(|()| ask(&open(node, address)));
+            (one != other).then_some(()).ok_or_else(String::new)
+        });
+    }
     assert_eq!(names(), first);
 }
 

@@ -183,7 +183,7 @@ fn wireguard_keys(state: &State, node: &NodeId, endpoints: &[EndpointOnNode]) ->
     }
 }
 
-fn preserves_client_ip(state: &State, node: &NodeId) -> bool {
+pub(super) fn preserves_client_ip(state: &State, node: &NodeId) -> bool {
     let node = state.nodes.get(node);
     node.is_some_and(|node| node.description.preserves_client_ip)
 }

@@ -4,6 +4,9 @@
 //! failed one, old containers receive connections on their old network and container port. A host
 //! port or domain that only old containers have is kept until they are gone, or until another
 //! service is ready to take it over.
+//!
+//! Every node spreads a port's connections over all backends, except as
+//! [`prefer_local`](wharfie_model::service::UpdatePolicy::prefer_local) says.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -18,7 +21,7 @@ use wharfie_model::node::{Node, NodeStatus};
 use wharfie_model::service::{Service, ServiceMode, ServiceSpec};
 use wharfie_model::task::{DesiredState, Task, TaskState};
 
-use super::overlay::spans_nodes;
+use super::overlay::{preserves_client_ip, spans_nodes};
 use super::{gateway_order, http, spec_of, trial};
 use crate::reconcile::slot;
 use crate::state::State;
@@ -50,6 +53,8 @@ struct ServedPort {
     /// The port, without backends.
     port: IngressPort,
     backends: Vec<(IpAddr, NodeId)>,
+    /// The nodes whose backends also get connections from nodes that have backends of their own.
+    spread_to: BTreeSet<NodeId>,
     /// The nodes on which a container of the service binds the port itself.
     bound_on: BTreeSet<NodeId>,
     /// Whether only old containers have the port. It takes precedence over the same port of a
@@ -206,20 +211,21 @@ impl IngressService {
         &self.networks
     }
 
-    /// Returns the ports on one node, with its local containers as backends if it has any. The flag
-    /// is [`ServedPort::is_former`].
+    /// Returns the ports on one node. The flag is [`ServedPort::is_former`].
     pub(super) fn ports(&self, node: &NodeId) -> Vec<(bool, IngressPort)> {
         let on_node = |served: &ServedPort| {
-            let backends = &served.backends;
-            let has_local = backends.iter().any(|(_, holder)| holder == node);
-            let chosen = backends
-                .iter()
-                .filter(|(_, holder)| !has_local || holder == node);
-            let keeps_flows = has_local && served.port.protocol == Protocol::Udp;
-            let others = (backends.iter()).filter(|(_, holder)| keeps_flows && holder != node);
+            let has_local = served.backends.iter().any(|(_, holder)| holder == node);
+            let (mut backends, mut other_backends) = (Vec::new(), Vec::new());
+            for (address, holder) in &served.backends {
+                if !has_local || holder == node || served.spread_to.contains(holder) {
+                    backends.push(*address);
+                } else if served.port.protocol == Protocol::Udp {
+                    other_backends.push(*address);
+                }
+            }
             let port = IngressPort {
-                other_backends: others.map(|(address, _)| *address).collect(),
-                backends: chosen.map(|(address, _)| *address).collect(),
+                backends,
+                other_backends,
                 ..served.port.clone()
             };
             (served.is_former, port)
@@ -337,10 +343,22 @@ impl<'a> Backends<'a> {
                 other_backends: Vec::new(),
             },
             backends: addresses.clone(),
+            spread_to: self.spread_to(&backends),
             bound_on: self.bound_on(port),
             is_former: current.is_empty(),
         };
         chosen.into_iter().map(served).collect()
+    }
+
+    /// Returns [`ServedPort::spread_to`]. A container must not lose the addresses of its clients
+    /// unless the file says so.
+    fn spread_to(&self, backends: &[Backend<'_>]) -> BTreeSet<NodeId> {
+        let is_included = |node: &&NodeId| match self.service.spec.policy.prefer_local {
+            Some(prefers_local) => !prefers_local,
+            None => preserves_client_ip(self.state, node),
+        };
+        let nodes = backends.iter().map(|each| each.node);
+        nodes.filter(is_included).cloned().collect()
     }
 
     /// Returns the nodes with a container whose version publishes the port in host mode instead, or

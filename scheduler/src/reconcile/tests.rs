@@ -13,6 +13,7 @@ mod mode_changes;
 mod network_changes;
 mod older_containers;
 mod overlapping_commands;
+mod published_ports;
 mod rebalance;
 mod restarts;
 mod rollouts;
@@ -451,13 +452,16 @@ fn assigns_tunnels_to_endpoints_on_other_nodes() {
 }
 
 #[test]
-fn ingress_ports_prefer_local_containers() {
+fn every_node_routes_a_published_port_to_the_containers_that_are_up() {
     let mut fleet = Fleet::new("n1 at=10.0.0.1\nn2 at=10.0.0.2\nn3 at=10.0.0.3");
+    for name in ["n1", "n2", "n3"] {
+        fleet.node(name, |node| node.description.preserves_client_ip = true);
+    }
     fleet.up("web v1 x2 port 80");
     // .2 to .4 belong to the nodes.
     assert_eq!(
         fleet.routes("n1"),
-        "at 10.0.0.1.2: .3@10.0.0.2 .4@10.0.0.3 .6@10.0.0.2; 80 → .5"
+        "at 10.0.0.1.2: .3@10.0.0.2 .4@10.0.0.3 .6@10.0.0.2; 80 → .5 .6"
     );
     assert_eq!(
         fleet.routes("n3"),

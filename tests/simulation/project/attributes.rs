@@ -268,6 +268,7 @@ fn update_policy(random: &mut Random) -> UpdatePolicy {
             replicas: 1 + random.index(2) as u32,
             promote_after: duration(random, 3000),
         }),
+        prefer_local: *random.clone().pick(&[None, Some(false), Some(true)]),
         // The API acts on these, and it is not part of the simulation.
         follow: None,
         backup: None,

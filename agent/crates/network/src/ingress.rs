@@ -1,9 +1,8 @@
 //! Ingress: every node serves a service's published ports, wherever its containers run.
 //!
 //! ```text
-//! client ── node:80 ──► a container of this node, which sees the client's address
-//!                  └──► without one: a container of another node. The packet gets this node's own
-//!                       address on the network as its source, so that the reply comes back
+//! client ── node:80 ──► a container of this node
+//!                  └──► a container of another node, which replies through this node
 //! ```
 //!
 //! The ports are bound like container ports (see [`ports`](super::ports)). While the service has no
@@ -67,8 +66,7 @@ impl IngressPorts {
             for held in self.held.get_mut(&key(port)).into_iter().flatten() {
                 // An update may have changed the target since the port was bound.
                 held.port.target = port.target;
-                // The proxy hides the client's address anyway, so it need not prefer local containers.
-                held.proxy_to(&[port.backends.as_slice(), &port.other_backends].concat());
+                held.proxy_to(&port.backends, &port.other_backends);
             }
         }
     }

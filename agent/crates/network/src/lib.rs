@@ -827,7 +827,7 @@ impl DriverState {
         for (container, held) in &mut self.held {
             let targets = self.containers.get(container).map(ContainerRecord::targets);
             for port in held {
-                port.proxy_to(targets.as_deref().unwrap_or_default());
+                port.proxy_to(targets.as_deref().unwrap_or_default(), &[]);
             }
         }
     }

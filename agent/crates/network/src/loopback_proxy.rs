@@ -17,8 +17,8 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener as BlockingListener};
 use std::os::fd::OwnedFd;
-use std::sync::LazyLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -54,9 +54,18 @@ pub(super) fn set_dead_targets(targets: BTreeSet<IpAddr>) {
     DEAD_TARGETS.send_replace(targets);
 }
 
+/// What a proxy does with its clients.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct ProxyRules {
+    /// The containers that new connections go to, round-robin.
+    pub(super) targets: Vec<SocketAddr>,
+    /// Other containers, which keep their UDP flows.
+    pub(super) kept: Vec<SocketAddr>,
+}
+
 /// Proxies the connections of one port until it is dropped.
 pub(super) struct LoopbackProxy {
-    targets: watch::Sender<Vec<SocketAddr>>,
+    rules_tx: watch::Sender<Arc<ProxyRules>>,
     task: JoinHandle<()>,
 }
 
@@ -65,27 +74,23 @@ impl LoopbackProxy {
     pub(super) fn start(
         socket: &OwnedFd,
         protocol: Protocol,
-        targets: Vec<SocketAddr>,
+        rules: ProxyRules,
     ) -> io::Result<Self> {
-        let (targets, choices) = watch::channel(targets);
+        let (rules_tx, rules_rx) = watch::channel(Arc::new(rules));
         let task = match protocol {
-            Protocol::Tcp => tasks::spawn(serve(open(socket)?, choices)),
-            Protocol::Udp => tasks::spawn(udp::serve(udp::open(socket)?, choices)),
+            Protocol::Tcp => tasks::spawn(serve(open(socket)?, rules_rx)),
+            Protocol::Udp => tasks::spawn(udp::serve(udp::open(socket)?, rules_rx)),
         };
-        Ok(Self { targets, task })
+        Ok(Self { rules_tx, task })
     }
 
     pub(super) fn has_ipv4_targets(&self) -> bool {
-        self.targets.borrow().iter().any(SocketAddr::is_ipv4)
+        let rules = self.rules_tx.borrow();
+        rules.targets.iter().any(SocketAddr::is_ipv4)
     }
 
-    /// Sets the containers that new connections go to, round-robin.
-    pub(super) fn set_targets(&self, targets: Vec<SocketAddr>) {
-        self.targets.send_if_modified(|current| {
-            let has_changed = *current != targets;
-            *current = targets;
-            has_changed
-        });
+    pub(super) fn set_rules(&self, rules: ProxyRules) {
+        self.rules_tx.send_replace(Arc::new(rules));
     }
 }
 
@@ -115,10 +120,11 @@ fn permits() -> ConnectionPermits {
     ConnectionPermits::new(PermitLimits::shared(total.clamp(1, MAX_CONNECTIONS)))
 }
 
-async fn serve(listener: TcpListener, targets: watch::Receiver<Vec<SocketAddr>>) {
+async fn serve(listener: TcpListener, rules_rx: watch::Receiver<Arc<ProxyRules>>) {
     let next = AtomicUsize::new(0);
     let handler = |client, _, permit| {
-        let targets = targets.borrow();
+        let rules = rules_rx.borrow().clone();
+        let targets = &rules.targets;
         let turn = next.fetch_add(1, Ordering::Relaxed) % targets.len().max(1);
         let target = targets.get(turn).copied();
         async move {

@@ -18,7 +18,7 @@ use wharfie_sys::host_network;
 use super::bound_port::{BoundPort, host_addresses};
 use super::port_owner::PortOwner;
 use super::{NetworkError, has_ipv6};
-use crate::loopback_proxy::LoopbackProxy;
+use crate::loopback_proxy::{LoopbackProxy, ProxyRules};
 use crate::port_owner;
 
 /// A published port, bound until this value is dropped.
@@ -44,7 +44,9 @@ impl HeldPort {
     /// Proxies to these containers the connections that no firewall rule can redirect: connections
     /// to `::1`, and from IPv6 to an IPv4-only container or vice versa. On a rootless node, this
     /// covers all connections. Does nothing for a port without such connections.
-    pub(super) fn proxy_to(&mut self, targets: &[IpAddr]) {
+    ///
+    /// The containers in `kept` only keep their UDP flows.
+    pub(super) fn proxy_to(&mut self, targets: &[IpAddr], kept: &[IpAddr]) {
         let BoundPort {
             host_ip,
             protocol,
@@ -65,12 +67,14 @@ impl HeldPort {
         } else {
             &same_family
         };
-        let targets = (chosen.iter())
-            .map(|address| SocketAddr::new(*address, target))
-            .collect();
+        let with_port = |address: &IpAddr| SocketAddr::new(*address, target);
+        let rules = ProxyRules {
+            targets: chosen.iter().map(with_port).collect(),
+            kept: kept.iter().map(with_port).collect(),
+        };
         match &self.proxy {
-            Some(proxy) => proxy.set_targets(targets),
-            None => match LoopbackProxy::start(&self.socket, protocol, targets) {
+            Some(proxy) => proxy.set_rules(rules),
+            None => match LoopbackProxy::start(&self.socket, protocol, rules) {
                 Ok(proxy) => self.proxy = Some(proxy),
                 Err(error) => {
                     tracing::warn!(port = self.port.port, %host_ip, %error, "cannot proxy the published port");

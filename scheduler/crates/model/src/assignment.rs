@@ -337,12 +337,11 @@ pub struct IngressPort {
     pub target: u16,
     /// The network of the backends.
     pub network: NetworkId,
-    /// Addresses of the serving containers in a stable order. These are the local containers if
-    /// there are any, so that they see the client's address, and otherwise the containers on other
-    /// nodes. If empty, connections are refused.
+    /// Addresses of the containers that get new connections from this node, in a stable order. If
+    /// empty, connections are refused.
     pub backends: Vec<IpAddr>,
-    /// For UDP: the serving containers on other nodes, if `backends` are local. They keep their flows,
-    /// but the firewall gives them no new ones.
+    /// For UDP: the serving containers that this node passes over in favor of its own. They keep
+    /// their flows, but get no new ones.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub other_backends: Vec<IpAddr>,
 }

@@ -249,6 +249,11 @@ pub struct UpdatePolicy {
     pub canary: Option<Canary>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupHooks>,
+    /// Whether a node that runs containers of the service sends them all connections to its
+    /// published ports. If absent, it passes over only the containers on other nodes that would not
+    /// see the client's address.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub prefer_local: Option<bool>,
     /// The `backup` of each bind mount, by its source.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub bind_backups: BTreeMap<String, BackupPolicy>,

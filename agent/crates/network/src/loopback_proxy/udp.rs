@@ -34,6 +34,7 @@ use tokio::time::{sleep, timeout};
 use wharfie_sys::listener::ConnectionPermits;
 use wharfie_sys::{host_network, tasks};
 
+use super::ProxyRules;
 use crate::conntrack;
 
 /// The kernel's own timeout for a UDP flow (`nf_conntrack_udp_timeout_stream`).
@@ -104,10 +105,10 @@ impl Flows {
         &mut self,
         port: &Arc<HostSocket>,
         client: UdpClient,
-        targets: &[SocketAddr],
+        ProxyRules { targets, kept, .. }: &ProxyRules,
     ) -> Option<(Arc<UdpSocket>, SocketAddr)> {
         if let Some(flow) = self.flows.get_mut(&client)
-            && targets.contains(&flow.target)
+            && (targets.contains(&flow.target) || kept.contains(&flow.target))
         {
             flow.used = Instant::now();
             return Some((flow.socket.clone(), flow.target));
@@ -177,7 +178,7 @@ pub(super) fn open(socket: &OwnedFd) -> io::Result<HostSocket> {
     Ok(HostSocket { socket, port })
 }
 
-pub(super) async fn serve(port: HostSocket, targets: watch::Receiver<Vec<SocketAddr>>) {
+pub(super) async fn serve(port: HostSocket, rules_rx: watch::Receiver<Arc<ProxyRules>>) {
     let port = Arc::new(port);
     let mut flows = Flows::default();
     loop {
@@ -187,8 +188,8 @@ pub(super) async fn serve(port: HostSocket, targets: watch::Receiver<Vec<SocketA
                     sleep(RETRY_DELAY).await;
                     continue;
                 };
-                let targets = targets.borrow().clone();
-                let Some((socket, target)) = flows.socket(&port, client, &targets).await else {
+                let rules = rules_rx.borrow().clone();
+                let Some((socket, target)) = flows.socket(&port, client, &rules).await else {
                     continue;
                 };
                 client.release_to_kernel(target);

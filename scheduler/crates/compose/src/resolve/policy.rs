@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use wharfie_model::notation::port;
 use wharfie_model::quantity::plural;
 use wharfie_model::service::{BackupHooks, Canary, ServiceMode, UpdatePolicy};
 use wharfie_syntax::value;
@@ -15,7 +16,7 @@ use crate::lint::Allowances;
 use crate::lint::Rule;
 
 /// The keys of `x-wharfie` in a service.
-pub(crate) const SERVICE_SETTINGS: [&str; 16] = [
+pub(crate) const SERVICE_SETTINGS: [&str; 17] = [
     "allow",
     "autoscale",
     "backup",
@@ -24,6 +25,7 @@ pub(crate) const SERVICE_SETTINGS: [&str; 16] = [
     "max_unavailable",
     "min_healthy",
     "on_node_loss",
+    "prefer_local",
     "start_timeout",
     "progress_deadline",
     "drain_timeout",
@@ -53,6 +55,7 @@ impl Resolver<'_> {
             follow: self.follow(settings),
             canary: self.canary(service, settings),
             backup: self.backup(settings),
+            prefer_local: self.prefer_local(service, settings),
             bind_backups,
         }
     }
@@ -76,6 +79,29 @@ impl Resolver<'_> {
         };
         self.problems.error(node.span, title).set_help(help);
         None
+    }
+
+    /// Parses `prefer_local: true`.
+    fn prefer_local(&mut self, service: &Node, settings: &Node) -> Option<bool> {
+        let node = settings.get("prefer_local")?;
+        let choice = node.as_str().and_then(value::parse_bool);
+        let mut ports = service.get("ports").into_iter().flat_map(Node::items);
+        let is_on_every_node = |port: &Node| {
+            let published = port.get_str("published").map(port::parse_range);
+            port.get_str("mode") != Some("host")
+                && matches!(published, Some(Ok(Some((first, last)))) if first == last)
+        };
+        if choice.is_none() {
+            let title = "`prefer_local` must be `true` or `false`";
+            self.problems.error(node.span, title);
+        } else if !ports.any(is_on_every_node) {
+            let title = "`prefer_local` has no effect: no port is published on every node";
+            let help = "it applies to entries of `ports` such as `8080:80`, not to domains or service names";
+            self.problems
+                .warn(Rule::NoEffect, node.span, title)
+                .set_help(help);
+        }
+        choice
     }
 
     /// Parses `follow: 10m`; zero disables it.

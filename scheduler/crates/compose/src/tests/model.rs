@@ -667,3 +667,23 @@ fn backup_hooks_are_command_lines_or_lists() {
     assert_eq!(hooks.before, ["/bin/sh", "-c", "redis-cli save"]);
     assert_eq!(hooks.after, ["rm", "/data/x y"]);
 }
+
+#[test]
+fn prefer_local_is_a_boolean_for_ports_on_every_node() {
+    let choice = |settings: &str| {
+        let spec = service(&format!("ports: ['8080:80'], x-wharfie: {{{settings}}}"));
+        spec.policy.prefer_local
+    };
+    assert_eq!(choice(""), None);
+    assert_eq!(choice("prefer_local: true"), Some(true));
+    assert_eq!(choice("prefer_local: false"), Some(false));
+    let load = |value: &str| {
+        let settings = format!("x-wharfie: {{prefer_local: {value}}}");
+        Case::new(&format!(
+            "services:\n  a: {{image: 'x:1', ports: [80], {settings}}}"
+        ))
+        .load()
+    };
+    assert!(titles(&load("maybe").unwrap_err().errors).contains("must be `true` or `false`"));
+    assert!(titles(&load("true").unwrap().warnings).contains("`prefer_local` has no effect"));
+}
