@@ -40,7 +40,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Runs a server in the container that responds with the client's address, over TCP on port 80 and
 /// UDP on port 81, for as long as the test runs.
-fn serve(pid: u64) {
+pub(crate) fn serve(pid: u64) {
     let (tcp, udp) = in_network_of(pid, || {
         let tcp = TcpListener::bind("[::]:80").expect("nobody listens");
         (tcp, UdpSocket::bind("[::]:81").expect("nobody listens"))
@@ -116,7 +116,7 @@ fn check(cluster: &Cluster, ask: fn(SocketAddr) -> io::Result<String>, to: &str,
 }
 
 /// Gives the hosts, and the machine between them, an IPv6 address in addition to the IPv4 one.
-fn give_ipv6(cluster: &Cluster) {
+pub(crate) fn give_ipv6(cluster: &Cluster) {
     let line = |last: &str, towards: &str| {
         format!(
             "ip addr add 2001:db8:77::{last}/64 nodad dev $(ip -o route get {towards} | grep -o 'dev [^ ]*' | cut -c5-)"

@@ -90,6 +90,7 @@ mod settings;
 mod shared_storage;
 mod sick_nodes;
 mod snapshots;
+mod source_ranges;
 mod spread;
 mod storage;
 mod stuck_removals;

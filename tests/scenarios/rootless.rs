@@ -139,7 +139,7 @@ services:
     init: true
     command: sh -c 'mkdir -p /www && echo page >/www/index.html && exec httpd -f -h /www'
     healthcheck: {test: wget -qO- 127.0.0.1, interval: 1s}
-    ports: ['8080:80', '127.0.0.1:8081:80']
+    ports: ['8080:80', '127.0.0.1:8081:80', {published: 8082, target: 80, x-wharfie: {source_ranges: 192.168.77.2}}]
     volumes: ['data:/data', './shared:/shared']
     tmpfs: ['/scratch:uid=7,gid=8']
     secrets: [key]
@@ -181,6 +181,16 @@ fn a_user_runs_a_stack() {
         assert_eq!(host.get(url), Ok("page\n".to_owned()), "{url}");
     }
     assert!(host.get("192.168.77.1:8081").is_err());
+    let from = |last: u8| {
+        let add = format!("ip addr replace 192.168.77.{last}/32 dev lo");
+        host.shell(&format!(
+            "{add} && curl -sm 30 --interface 192.168.77.{last} 192.168.77.1:8082"
+        ))
+    };
+    assert_eq!(
+        [1, 2, 3].map(|last| from(last).stdout),
+        ["page\n", "page\n", ""]
+    );
     assert_eq!(user.output("wharfie exec -T client wget -qO- web"), "page");
 
     // Containers reach the host, but not services bound to its loopback interface.

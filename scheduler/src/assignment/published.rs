@@ -19,6 +19,7 @@ use wharfie_model::id::{NetworkId, NodeId};
 use wharfie_model::load::MeasuredRoute;
 use wharfie_model::node::{Node, NodeStatus};
 use wharfie_model::service::{Service, ServiceMode, ServiceSpec};
+use wharfie_model::source_ranges::SourceRanges;
 use wharfie_model::task::{DesiredState, Task, TaskState};
 
 use super::overlay::{preserves_client_ip, spans_nodes};
@@ -341,6 +342,7 @@ impl<'a> Backends<'a> {
                 network: network.clone(),
                 backends: Vec::new(),
                 other_backends: Vec::new(),
+                source_ranges: self.source_ranges(&backends, port, host_ip),
             },
             backends: addresses.clone(),
             spread_to: self.spread_to(&backends),
@@ -348,6 +350,31 @@ impl<'a> Backends<'a> {
             is_former: current.is_empty(),
         };
         chosen.into_iter().map(served).collect()
+    }
+
+    /// Returns the clients that both the current version and all backends allow. A restriction thus
+    /// applies as soon as it is deployed, and for as long as one of its containers serves.
+    fn source_ranges(
+        &self,
+        backends: &[Backend<'_>],
+        (number, protocol): HostPort,
+        host_ip: Option<IpAddr>,
+    ) -> SourceRanges {
+        let is_same = |port: &&PublishedPort| {
+            (port.ingress_port(), port.protocol) == (Some(number), protocol)
+                && (port.host_ip == host_ip || overlap(port.host_ip, host_ip))
+        };
+        let mut ranges = SourceRanges::default();
+        let mut restrict = |spec: &ServiceSpec| {
+            for port in spec.container.ports.iter().filter(is_same) {
+                ranges = ranges.intersection(&port.source_ranges);
+            }
+        };
+        restrict(&self.service.spec);
+        for backend in backends {
+            restrict(backend.spec);
+        }
+        ranges
     }
 
     /// Returns [`ServedPort::spread_to`]. A container must not lose the addresses of its clients

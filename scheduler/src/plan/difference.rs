@@ -231,7 +231,12 @@ fn port(port: &PublishedPort) -> Value {
         PublishMode::Ingress => "",
         PublishMode::Host => " (mode: host)",
     };
-    format!("{}{mode}", port.key()).into()
+    let mut shown = format!("{}{mode}", port.key());
+    if let Some(networks) = port.source_ranges.networks() {
+        let networks: Vec<String> = networks.iter().map(ToString::to_string).collect();
+        shown += &format!(" (source_ranges: {})", networks.join(", "));
+    }
+    shown.into()
 }
 
 fn object(value: &impl Serialize) -> Map<String, Value> {

@@ -311,6 +311,7 @@ fn published_ports(random: &mut Random, service: &str) -> Vec<PublishedPort> {
         target: 80,
         protocol: Protocol::Tcp,
         mode: *random.pick(&[PublishMode::Ingress, PublishMode::Host]),
+        source_ranges: Default::default(),
     };
     Vec::from_iter(random.happens(800).then_some(port))
 }

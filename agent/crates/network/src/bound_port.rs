@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use serde::{Deserialize, Serialize};
 use wharfie_model::container::Protocol;
+use wharfie_model::source_ranges::SourceRanges;
 
 /// A published port that the host serves.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -13,6 +14,9 @@ pub struct BoundPort {
     pub port: u16,
     pub target: u16,
     pub protocol: Protocol,
+    /// The clients that may connect, besides the host itself.
+    #[serde(default, skip_serializing_if = "SourceRanges::is_unrestricted")]
+    pub source_ranges: SourceRanges,
 }
 
 /// Returns the host addresses to bind. `0.0.0.0` and `::` are the wildcard addresses.

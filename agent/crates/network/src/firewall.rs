@@ -21,7 +21,8 @@
 //! neighbors' published ports.
 //!
 //! Packets from clients that come through another node are handled by [`source_address`].
-//! [`tunnel`] decides who may send into an overlay network.
+//! [`tunnel`] decides who may send into an overlay network, and [`source_filter`] who may connect to
+//! a published port.
 //!
 //! The second table (family `bridge`) prevents spoofing by pinning each container's bridge port to
 //! the container's own MAC and IP addresses. A container can neither send from a neighbor's or the
@@ -53,9 +54,10 @@ mod element;
 mod set;
 mod skeleton;
 mod source_address;
+mod source_filter;
 mod tunnel;
 
-/// The elements of all sets, and the chains that balance ingress ports.
+/// The elements of all sets, and the chains that balance or restrict ports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Firewall {
     sets: BTreeMap<Set, BTreeSet<String>>,
@@ -115,9 +117,12 @@ impl Firewall {
             firewall.add_container(container);
             firewall.add_connected_networks(container, networks);
         }
-        for port in ingress {
+        let ingress: Vec<&IngressPort> = ingress.collect();
+        for port in &ingress {
             firewall.add_ingress_port(port);
         }
+        let bound = containers.values().flat_map(|container| &container.ports);
+        firewall.filter_sources(bound, &ingress);
         firewall
     }
 

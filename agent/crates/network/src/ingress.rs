@@ -64,8 +64,9 @@ impl IngressPorts {
     pub(super) fn update_proxies(&mut self) {
         for port in &self.ports {
             for held in self.held.get_mut(&key(port)).into_iter().flatten() {
-                // An update may have changed the target since the port was bound.
+                // An update may have changed these since the port was bound.
                 held.port.target = port.target;
+                held.port.source_ranges.clone_from(&port.source_ranges);
                 held.proxy_to(&port.backends, &port.other_backends);
             }
         }
@@ -208,5 +209,6 @@ fn as_published(port: &IngressPort) -> PublishedPort {
         target: port.target,
         protocol: port.protocol,
         mode: PublishMode::Ingress,
+        source_ranges: port.source_ranges.clone(),
     }
 }

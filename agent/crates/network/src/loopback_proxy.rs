@@ -30,6 +30,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use wharfie_model::container::Protocol;
+use wharfie_model::source_ranges::SourceRanges;
 use wharfie_sys::listener::{self, ConnectionPermits, PermitLimits};
 use wharfie_sys::tasks;
 
@@ -61,6 +62,17 @@ pub(super) struct ProxyRules {
     pub(super) targets: Vec<SocketAddr>,
     /// Other containers, which keep their UDP flows.
     pub(super) kept: Vec<SocketAddr>,
+    pub(super) source_ranges: SourceRanges,
+}
+
+impl ProxyRules {
+    /// Returns whether a client may connect to this address of the host. The host itself always may.
+    ///
+    /// The firewall checks this first, but a rootless node has no rules on the host, and another
+    /// program may have just deleted them.
+    fn allows(&self, client: IpAddr, host: IpAddr) -> bool {
+        client.is_loopback() || client == host || self.source_ranges.contains(client)
+    }
 }
 
 /// Proxies the connections of one port until it is dropped.
@@ -122,8 +134,12 @@ fn permits() -> ConnectionPermits {
 
 async fn serve(listener: TcpListener, rules_rx: watch::Receiver<Arc<ProxyRules>>) {
     let next = AtomicUsize::new(0);
-    let handler = |client, _, permit| {
+    let handler = |client: TcpStream, source: SocketAddr, permit| {
         let rules = rules_rx.borrow().clone();
+        let host = client.local_addr();
+        if !host.is_ok_and(|host| rules.allows(source.ip(), host.ip())) {
+            return async {}.boxed();
+        }
         let targets = &rules.targets;
         let turn = next.fetch_add(1, Ordering::Relaxed) % targets.len().max(1);
         let target = targets.get(turn).copied();

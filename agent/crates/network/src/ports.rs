@@ -71,6 +71,7 @@ impl HeldPort {
         let rules = ProxyRules {
             targets: chosen.iter().map(with_port).collect(),
             kept: kept.iter().map(with_port).collect(),
+            source_ranges: self.port.source_ranges.clone(),
         };
         match &self.proxy {
             Some(proxy) => proxy.set_rules(rules),
@@ -153,6 +154,7 @@ fn hold_on(
                 port,
                 target: published.target,
                 protocol,
+                source_ranges: published.source_ranges.clone(),
             },
             socket,
             proxy: None,
@@ -193,6 +195,7 @@ pub(super) fn hold_again(port: &BoundPort) -> Result<Vec<HeldPort>, NetworkError
         target: port.target,
         protocol: port.protocol,
         mode: Default::default(),
+        source_ranges: port.source_ranges.clone(),
     };
     hold(&published, &[port.host_ip])
 }

@@ -268,6 +268,7 @@ fn port(host_ip: Option<&str>, published: u16) -> PublishedPort {
         target: 80,
         protocol: Protocol::Tcp,
         mode: PublishMode::Ingress,
+        source_ranges: Default::default(),
     }
 }
 

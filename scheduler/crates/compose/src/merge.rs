@@ -158,12 +158,32 @@ pub(super) fn deduplicate(items: Vec<Node>, merge: ListMerge) -> Vec<Node> {
         ListMerge::UniqueBy(key) => key,
     };
     let mut kept: indexmap::IndexMap<String, Node> = indexmap::IndexMap::new();
-    for (at, item) in items.into_iter().enumerate() {
+    for (at, mut item) in items.into_iter().enumerate() {
         // An item without a key has no duplicates.
         let key = key(&item).unwrap_or_else(|| format!("\0{at}"));
+        if let Some(earlier) = kept.get(&key) {
+            keep_source_ranges(earlier, &mut item);
+        }
         kept.insert(key, item);
     }
     kept.into_values().collect()
+}
+
+/// Keeps a port restricted when it is listed again, for example by an override file.
+fn keep_source_ranges(earlier: &Node, later: &mut Node) {
+    const EXTENSION: &str = "x-wharfie";
+    const SETTING: &str = "source_ranges";
+    let Some(ranges) = earlier.get(EXTENSION).and_then(|it| it.get(SETTING)) else {
+        return;
+    };
+    if later.get(EXTENSION).is_none_or(Node::is_null) {
+        later.set(EXTENSION, Node::map([], ranges.span));
+    }
+    if let Some(settings) = later.get_mut(EXTENSION)
+        && settings.get(SETTING).is_none()
+    {
+        settings.set(SETTING, ranges.clone());
+    }
 }
 
 fn merge_any(base: Node, over: Node) -> Node {

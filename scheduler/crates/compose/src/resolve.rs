@@ -19,6 +19,7 @@ mod policy;
 mod pre_start;
 mod schedule;
 mod service;
+mod source_ranges;
 mod storage;
 mod swarm_template;
 
@@ -36,6 +37,7 @@ use super::normalize::Selection;
 pub use build::{Dockerfile, ServiceBuild};
 pub(super) use policy::SERVICE_SETTINGS;
 pub(super) use pre_start::step_name;
+pub(super) use source_ranges::PORT_SETTINGS;
 pub(super) use storage::{MOUNT_SETTINGS, VOLUME_SETTINGS};
 
 /// Resolves the parts of a stack.

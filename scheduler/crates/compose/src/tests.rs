@@ -14,6 +14,7 @@ mod model;
 mod page;
 mod property;
 mod selection;
+mod source_ranges;
 mod values;
 mod variables;
 

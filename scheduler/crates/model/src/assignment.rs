@@ -24,6 +24,7 @@ use crate::network::{Ipv6Subnet, NetworkDriver, ParentInterface};
 use crate::node::Role;
 use crate::plugin::Plugin;
 use crate::service::RestartPolicy;
+use crate::source_ranges::SourceRanges;
 use crate::task::{DesiredState, StopRequest};
 use crate::time::Timestamp;
 use crate::volume::VolumeSpec;
@@ -344,6 +345,9 @@ pub struct IngressPort {
     /// their flows, but get no new ones.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub other_backends: Vec<IpAddr>,
+    /// The clients that may connect, besides the host itself.
+    #[serde(default, skip_serializing_if = "SourceRanges::is_unrestricted")]
+    pub source_ranges: SourceRanges,
 }
 
 /// The HTTP ingress: domains, and everything a node needs to serve them.

@@ -16,6 +16,7 @@ use super::content::{FORMER_MARK, SecretBytes, current_name};
 use super::fencing::NodeLossPolicy;
 use super::image::ImagePin;
 use super::join::Join;
+use super::source_ranges::SourceRanges;
 
 /// The configuration of one container.
 ///
@@ -378,6 +379,10 @@ pub struct PublishedPort {
     pub target: u16,
     pub protocol: Protocol,
     pub mode: PublishMode,
+    /// The networks of the clients that may connect, besides the host itself; all if absent.
+    #[serde(default, skip_serializing_if = "SourceRanges::is_unrestricted")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<Vec<String>>"))]
+    pub source_ranges: SourceRanges,
 }
 
 impl PublishedPort {

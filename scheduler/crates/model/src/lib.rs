@@ -57,6 +57,7 @@ pub mod schedule;
 pub mod service;
 pub mod sha256;
 pub mod sorted_json;
+pub mod source_ranges;
 pub mod stack;
 pub mod task;
 pub mod task_history;

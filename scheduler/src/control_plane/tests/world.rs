@@ -673,5 +673,6 @@ fn port(text: &str) -> PublishedPort {
         target: 80,
         protocol: Protocol::Tcp,
         mode: PublishMode::Ingress,
+        source_ranges: Default::default(),
     }
 }

@@ -1,4 +1,4 @@
-//! Which containers get the connections to a published port.
+//! Which containers get the connections to a published port, and from which clients.
 
 use std::sync::Arc;
 
@@ -6,6 +6,7 @@ use wharfie_model::assignment::IngressPort;
 use wharfie_model::container::Protocol;
 use wharfie_model::id::NodeId;
 use wharfie_model::service::ServiceSpec;
+use wharfie_model::source_ranges::SourceRanges;
 
 use super::fleet::Fleet;
 use crate::assignment::AssignmentInputs;
@@ -72,4 +73,27 @@ fn preferring_local_containers_replaces_none_and_moves_no_udp_flow() {
         [local.backends, local.other_backends].concat(),
         spread.backends
     );
+}
+
+#[test]
+fn a_restriction_applies_at_once_and_ends_with_its_last_container() {
+    let office = SourceRanges::only(["192.0.2.0/24".parse().unwrap()]);
+    let mut fleet = fleet(&NODES);
+    deploy(&mut fleet, |_| ());
+    fleet.settle();
+    fleet.run(60);
+    assert!(port_on(&fleet, "n3").source_ranges.is_unrestricted());
+
+    deploy(&mut fleet, |web| {
+        Arc::make_mut(&mut web.container).ports[0].source_ranges = office.clone();
+    });
+    assert_eq!(port_on(&fleet, "n3").source_ranges, office);
+    fleet.settle();
+    fleet.run(60);
+
+    deploy(&mut fleet, |_| ());
+    assert_eq!(port_on(&fleet, "n3").source_ranges, office);
+    fleet.settle();
+    fleet.run(60);
+    assert!(port_on(&fleet, "n3").source_ranges.is_unrestricted());
 }

@@ -34,6 +34,7 @@ pub(super) fn parse(
                 target,
                 protocol,
                 mode: PublishMode::Host,
+                source_ranges: Default::default(),
             }));
         }
     }
@@ -56,6 +57,7 @@ pub(super) fn parse(
             target,
             protocol,
             mode: PublishMode::Host,
+            source_ranges: Default::default(),
         }));
     }
     Ok(notation::without_redundant(ports))

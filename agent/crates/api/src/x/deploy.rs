@@ -98,7 +98,7 @@ impl Prepared {
         warnings.extend(unowned_volumes(&state, &stack, &selected));
         warnings.extend(deploy_check::misnamed_certificates(&stack, &selected));
         warnings.extend(super::dns_provider::check(&state, &stack, &selected)?);
-        warnings.extend(drop_unpublished_ports(&mut stack, &state));
+        warnings.extend(drop_unpublished_ports(&mut stack, &state)?);
         bind_ports(&state, &mut stack);
         deploy_check::check(context, &stack, &selected, &options.scale).await?;
         Ok(Self {
@@ -306,7 +306,11 @@ impl Prepared {
 ///
 /// Only external networks need checking here; the loader has already checked the networks defined
 /// in the file.
-fn drop_unpublished_ports(stack: &mut Stack, state: &State) -> Vec<String> {
+///
+/// # Errors
+///
+/// Fails if such a port has `source_ranges`, which would not protect a container on a macvlan network.
+fn drop_unpublished_ports(stack: &mut Stack, state: &State) -> Result<Vec<String>, EngineError> {
     let Stack {
         networks: declared,
         services,
@@ -328,6 +332,11 @@ fn drop_unpublished_ports(stack: &mut Stack, state: &State) -> Vec<String> {
             continue;
         }
         let reason = "none of its networks is reachable from the host";
+        if (service.container.ports.iter()).any(|port| !port.source_ranges.is_unrestricted()) {
+            return Err(bad_request(format!(
+                "service `{name}`: `source_ranges` cannot be enforced, because {reason}: remove the setting"
+            )));
+        }
         if !service.container.ports.is_empty() {
             warnings.push(format!(
                 "{name}: its ports are not published, because {reason}"
@@ -340,7 +349,7 @@ fn drop_unpublished_ports(stack: &mut Stack, state: &State) -> Vec<String> {
             ));
         }
     }
-    warnings
+    Ok(warnings)
 }
 
 /// Returns the user at the other end of the socket, e.g. `ann@node1`, or only the host if a manager

@@ -345,6 +345,7 @@ async fn ingress_port_in_use(
             target: number,
             protocol: Protocol::Tcp,
             mode: PublishMode::Host,
+            source_ranges: Default::default(),
         };
         let free = context.networks.check_ports_free(&[port]).await;
         if let Err(error @ NetworkError::PrivilegedPort { .. }) = free {
@@ -389,6 +390,7 @@ mod tests {
             target: 80,
             protocol: wharfie_model::container::Protocol::Tcp,
             mode: wharfie_model::container::PublishMode::Host,
+            source_ranges: Default::default(),
         };
         let mut service = ServiceSpec::default();
         Arc::make_mut(&mut service.container).ports.push(port);

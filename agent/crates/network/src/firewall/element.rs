@@ -134,6 +134,8 @@ fn parts(set: Set) -> Option<(&'static [Part], &'static [Part])> {
         | Set::Masquerade(_)
         | Set::IngressPort(..)
         | Set::IngressPortOfAddress(..)
+        | Set::Restricted(_)
+        | Set::RestrictedOnAddress(_)
         | Set::SourceOnOverlay(_)
         | Set::Subnets(_)
         | Set::PreservingSource(_)

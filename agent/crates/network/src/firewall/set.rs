@@ -45,6 +45,10 @@ pub(super) enum Set {
     IngressPort(Protocol, Family),
     /// Address and ingress port of the host → the chain that chooses a container.
     IngressPortOfAddress(Protocol, Family),
+    /// Protocol and port on any address of the host → the chain that checks the client.
+    Restricted(Family),
+    /// Address, protocol and port of the host → the chain that checks the client.
+    RestrictedOnAddress(Family),
     /// Virtual IP of a service → the container for clients on the host.
     VirtualAddress(Family),
     /// Container address on another node → this node's own address on that overlay network.
@@ -140,6 +144,8 @@ impl Set {
             Self::Hairpin(family) => ("hairpin", family),
             Self::OnTwoNetworks(family) => ("on_two_networks", family),
             Self::InHostNetwork(family) => ("in_host_network", family),
+            Self::Restricted(family) => ("restricted", family),
+            Self::RestrictedOnAddress(family) => ("restricted_on", family),
             Self::VirtualAddress(family) => ("virtual_address", family),
             Self::Published(family) => ("published", family),
             Self::SourceOnOverlay(family) => ("overlay_source", family),

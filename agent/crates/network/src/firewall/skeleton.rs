@@ -41,6 +41,10 @@ pub(super) const SKELETON: &str = r#"table inet TABLE {
 	map tcp_ingress_on6 { type ipv6_addr . inet_service : verdict; }
 	map udp_ingress_on { type ipv4_addr . inet_service : verdict; }
 	map udp_ingress_on6 { type ipv6_addr . inet_service : verdict; }
+	map restricted { type inet_proto . inet_service : verdict; }
+	map restricted6 { type inet_proto . inet_service : verdict; }
+	map restricted_on { type ipv4_addr . inet_proto . inet_service : verdict; }
+	map restricted_on6 { type ipv6_addr . inet_proto . inet_service : verdict; }
 	map overlay_source { type ipv4_addr : ipv4_addr; }
 	map overlay_source6 { type ipv6_addr : ipv6_addr; }
 	set container_subnets { type ipv4_addr; flags interval; }
@@ -74,6 +78,14 @@ pub(super) const SKELETON: &str = r#"table inet TABLE {
 	chain clamp_mss {
 		type filter hook prerouting priority mangle; policy accept;
 		meta priority != none iifname @bridges tcp flags & (syn | ack) == syn | ack ct status dnat tcp option maxseg size set 1160
+	}
+	chain filter_sources {
+		type filter hook prerouting priority mangle; policy accept;
+		ct direction reply accept
+		meta nfproto ipv4 meta l4proto . th dport vmap @restricted
+		meta nfproto ipv6 meta l4proto . th dport vmap @restricted6
+		ip daddr . meta l4proto . th dport vmap @restricted_on
+		ip6 daddr . meta l4proto . th dport vmap @restricted_on6
 	}
 	chain publish {
 		meta nfproto ipv6 goto publish6

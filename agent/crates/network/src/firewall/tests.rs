@@ -48,6 +48,7 @@ fn container(id: &str, address: &str, ports: &[(&str, u16, u16, Protocol)]) -> C
                 port: *port,
                 target: *target,
                 protocol: *protocol,
+                source_ranges: Default::default(),
             })
             .collect(),
     }
@@ -90,6 +91,7 @@ fn ingress_port(host_ip: Option<&str>, backends: &[&str]) -> IngressPort {
             .iter()
             .map(|backend| backend.parse().unwrap())
             .collect(),
+        source_ranges: Default::default(),
     }
 }
 
@@ -481,4 +483,23 @@ fn a_tcp_target_is_released_with_its_address_and_not_with_its_port() {
     assert_eq!(released(&[web(&[])]), "");
     assert_eq!(released(&[]), "10.1.0.2");
     assert_eq!(released(&[]), "");
+}
+
+#[test]
+fn a_port_that_a_container_and_a_service_both_have_gets_one_filter_with_the_narrower_ranges() {
+    use wharfie_model::source_ranges::SourceRanges;
+    let only = |network: &str| SourceRanges::only([network.parse().unwrap()]);
+    let mut old = container("a", "10.1.0.2", &[("0.0.0.0", 80, 80, Protocol::Tcp)]);
+    old.ports[0].source_ranges = only("192.0.2.0/28");
+    let mut port = ingress_port(None, &[]);
+    port.source_ranges = only("192.0.2.0/24");
+    let firewall = with_ingress(&[], &[old], &[port]);
+    let rules = |family| {
+        let elements = Vec::from_iter(&firewall.sets[&Set::Restricted(family)]);
+        assert_eq!(elements.len(), 1);
+        let chain = elements[0].strip_prefix("tcp . 80 : jump ").unwrap();
+        firewall.chains[chain][2..].join("; ")
+    };
+    assert_eq!(rules(Family::V4), "ip saddr 192.0.2.0/28 return; drop");
+    assert_eq!(rules(Family::V6), "drop");
 }

@@ -189,6 +189,9 @@ pub(super) async fn serve(port: HostSocket, rules_rx: watch::Receiver<Arc<ProxyR
                     continue;
                 };
                 let rules = rules_rx.borrow().clone();
+                if !rules.allows(client.source.ip(), client.destination.ip()) {
+                    continue;
+                }
                 let Some((socket, target)) = flows.socket(&port, client, &rules).await else {
                     continue;
                 };

@@ -16,6 +16,7 @@ fn wanted(published: Option<(u16, u16)>) -> PublishedPort {
         target: 80,
         protocol: Protocol::Tcp,
         mode: PublishMode::Ingress,
+        source_ranges: Default::default(),
     }
 }
 

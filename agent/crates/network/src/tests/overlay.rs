@@ -52,6 +52,7 @@ fn ingress_port(backends: &[u8]) -> IngressPort {
             .iter()
             .map(|last| [10, 99, 1, *last].into())
             .collect(),
+        source_ranges: Default::default(),
     }
 }
 

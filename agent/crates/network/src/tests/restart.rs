@@ -46,6 +46,7 @@ fn a_restart_refills_the_tables_with_the_same_rules() {
             target: 80,
             other_backends: Vec::new(),
             backends: backends.clone(),
+            source_ranges: Default::default(),
         };
         networks.publish_ingress(&[shared]).await.unwrap();
         net.virtual_addresses = vec![VirtualAddress {

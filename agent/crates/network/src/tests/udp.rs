@@ -180,6 +180,7 @@ fn continuous_flows_follow_the_port_to_each_new_container() {
                 target: 80,
                 other_backends: Vec::new(),
                 backends: interface(&net, last).addresses().collect(),
+                source_ranges: Default::default(),
             };
             networks.publish_ingress(&[shared]).await.unwrap();
             all_receive(name).await;
@@ -216,6 +217,7 @@ fn container_that_receives_no_more_datagrams_still_delivers_its_replies() {
                 target: 80,
                 other_backends: Vec::new(),
                 backends: interface(&net, last).addresses().collect(),
+                source_ranges: Default::default(),
             };
             networks.publish_ingress(&[shared]).await.unwrap();
         };

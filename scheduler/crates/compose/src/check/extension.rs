@@ -5,7 +5,7 @@ use wharfie_syntax::suggest::nearest;
 use crate::checker::{Checker, PathSegment};
 use crate::document::Node;
 use crate::lint::Allowances;
-use crate::resolve::{MOUNT_SETTINGS, SERVICE_SETTINGS, VOLUME_SETTINGS};
+use crate::resolve::{MOUNT_SETTINGS, PORT_SETTINGS, SERVICE_SETTINGS, VOLUME_SETTINGS};
 
 /// The settings that are valid anywhere.
 const COMMON_SETTINGS: [&str; 1] = ["allow"];
@@ -22,6 +22,9 @@ impl Checker<'_> {
             [PathSegment::Key(section), _] if section == "volumes" => &VOLUME_SETTINGS,
             [_, _, PathSegment::Key(list), PathSegment::Index(_)] if list == "volumes" => {
                 &MOUNT_SETTINGS
+            }
+            [_, _, PathSegment::Key(list), PathSegment::Index(_)] if list == "ports" => {
+                &PORT_SETTINGS
             }
             _ => &COMMON_SETTINGS,
         };

@@ -167,6 +167,7 @@ impl Resolver<'_> {
 
     fn ports(&mut self, service: &Node) -> Vec<PublishedPort> {
         let mut ports = Vec::new();
+        self.check_source_ranges_apply(service);
         // Ports have no effect on the host network, or without a network to publish them on; a
         // warning has already been reported.
         if matches!(service.get_str("network_mode"), Some("host" | "none"))
@@ -174,6 +175,7 @@ impl Resolver<'_> {
         {
             return ports;
         }
+        let of_service = self.source_ranges(service).unwrap_or_default();
         for item in service.get("ports").map(Node::items).unwrap_or_default() {
             let target = item
                 .get_int("target")
@@ -198,6 +200,9 @@ impl Resolver<'_> {
                     Some("host") => PublishMode::Host,
                     _ => PublishMode::Ingress,
                 },
+                source_ranges: self
+                    .source_ranges(item)
+                    .unwrap_or_else(|| of_service.clone()),
             });
         }
         port::without_redundant(ports)

@@ -16,7 +16,7 @@ use crate::lint::Allowances;
 use crate::lint::Rule;
 
 /// The keys of `x-wharfie` in a service.
-pub(crate) const SERVICE_SETTINGS: [&str; 17] = [
+pub(crate) const SERVICE_SETTINGS: [&str; 18] = [
     "allow",
     "autoscale",
     "backup",
@@ -26,6 +26,7 @@ pub(crate) const SERVICE_SETTINGS: [&str; 17] = [
     "min_healthy",
     "on_node_loss",
     "prefer_local",
+    "source_ranges",
     "start_timeout",
     "progress_deadline",
     "drain_timeout",

@@ -64,6 +64,7 @@ pub fn parse_mapping(text: &str) -> Result<Vec<PublishedPort>, PortError> {
         target,
         protocol,
         mode: PublishMode::Ingress,
+        source_ranges: Default::default(),
     };
     Ok((first..=last).map(port).collect())
 }

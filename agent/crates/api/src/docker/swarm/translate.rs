@@ -115,7 +115,7 @@ pub(crate) fn service(
         &wanted.endpoint_spec.ports,
         &own.ports,
         describe::port,
-        port,
+        |wanted| Ok(with_source_ranges(port(wanted)?, &own.ports)),
     )?;
     own.resources = resources(template.resources.as_ref(), &own.resources)?;
     if changes.include(|service| &service.task_template.log_driver) {
@@ -470,7 +470,19 @@ fn port(wanted: &EndpointPort) -> Result<PublishedPort, EngineError> {
         target: wanted.target_port,
         protocol,
         mode,
+        source_ranges: Default::default(),
     })
+}
+
+/// Keeps a container port restricted when a client publishes it in another way. Docker's format
+/// cannot express the restriction.
+fn with_source_ranges(mut new: PublishedPort, current: &[PublishedPort]) -> PublishedPort {
+    for port in current {
+        if (port.target, port.protocol) == (new.target, new.protocol) {
+            new.source_ranges = new.source_ranges.intersection(&port.source_ranges);
+        }
+    }
+    new
 }
 
 /// Source: swarmkit `manager/controlapi/service.go`, `validateEndpointSpec`.

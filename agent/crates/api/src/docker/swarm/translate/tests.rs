@@ -154,6 +154,7 @@ fn richer() -> ServiceSpec {
         target: 80,
         protocol: Protocol::Tcp,
         mode: PublishMode::Host,
+        source_ranges: Default::default(),
     });
     container.privileged = true;
     container.devices.push(Device {
@@ -197,8 +198,24 @@ fn an_update_preserves_settings_that_docker_cannot_express() {
         target: 81,
         protocol: Protocol::Tcp,
         mode: PublishMode::Ingress,
+        source_ranges: Default::default(),
     });
     assert_eq!(translate(wanted, Some(&current)).unwrap(), expected);
+}
+
+#[test]
+fn a_port_that_is_published_on_another_number_stays_restricted() {
+    use wharfie_model::source_ranges::SourceRanges;
+    let office = SourceRanges::only(["192.0.2.0/24".parse().unwrap()]);
+    let mut current = richer();
+    for port in &mut Arc::make_mut(&mut current.container).ports {
+        port.source_ranges = office.clone();
+    }
+    let mut wanted = described(&current);
+    assert_eq!(translate(wanted.clone(), Some(&current)).unwrap(), current);
+    wanted["EndpointSpec"]["Ports"] = json!([{"TargetPort": 80, "PublishedPort": 81}]);
+    let changed = translate(wanted, Some(&current)).unwrap();
+    assert_eq!(changed.container.ports[0].source_ranges, office);
 }
 
 #[test]
