@@ -318,6 +318,7 @@ async fn serve(
             context,
             monitoring,
             metrics: config.metrics.clone(),
+            readiness: config.readiness,
             checked_directories: host_health::directories(&config.data_root, &config.exec_root),
             listeners,
             remote,

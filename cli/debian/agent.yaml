@@ -43,6 +43,7 @@
 # Monitoring, and scheduled backups of the cluster.
 #metrics-addr: 0.0.0.0:9323
 #metrics-allow: [192.0.2.0/24]
+#readiness: {address: "0.0.0.0:9324", delay: 10s}
 #webhooks: [{url: "https://hooks.example.org/wharfie"}]
 #ui: {address: "0.0.0.0:8443", tlscert: /etc/wharfie/ui.pem, tlskey: /etc/wharfie/ui-key.pem}
 #read-only-socket: /run/wharfie/read-only.sock

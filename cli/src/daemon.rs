@@ -128,6 +128,7 @@ fn config(options: DaemonOptions) -> Result<DaemonConfig, CliError> {
         },
         address_pools: settings.address_pools,
         metrics: settings.metrics,
+        readiness: settings.readiness,
         webhooks: settings.webhooks,
         mtu: settings.mtu,
         defaults,

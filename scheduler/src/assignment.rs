@@ -53,6 +53,7 @@ use wharfie_model::image::registry_of;
 use wharfie_model::join::{Join, Namespace};
 use wharfie_model::network::{Attachment, Network};
 use wharfie_model::network_options::NetworkOptions;
+use wharfie_model::node::Availability;
 use wharfie_model::node_health::Handover;
 use wharfie_model::service::{Service, ServiceSpec};
 use wharfie_model::task::{DesiredState, StopRequest, Task, TaskState};
@@ -108,6 +109,7 @@ impl AssignmentInputs {
             trusted_cas: shared.trusted_cas.to_vec(),
             role: state.nodes.get(node).map(|row| row.role),
             is_handed_over: is_handed_over(state, node),
+            is_drained: is_drained(state, node),
             plugins: state.plugins.values().cloned().collect(),
             tasks: rows.iter().filter_map(|row| self.assigned(row)).collect(),
             networks: used
@@ -198,6 +200,11 @@ impl AssignmentInputs {
 fn is_handed_over(state: &State, node: &NodeId) -> bool {
     let row = state.nodes.get(node);
     row.is_some_and(|row| row.health.handover == Some(Handover::Complete))
+}
+
+fn is_drained(state: &State, node: &NodeId) -> bool {
+    let row = state.nodes.get(node);
+    row.is_some_and(|row| row.availability == Availability::Drain)
 }
 
 pub(crate) fn epoch(state: &State) -> u64 {

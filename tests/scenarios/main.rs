@@ -65,6 +65,7 @@ mod names;
 mod network_isolation;
 mod node;
 mod node_identity;
+mod node_readiness;
 mod notations;
 mod options;
 mod order;

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use wharfie_cluster::acme::AcmeConfig;
 use wharfie_compose::settings::{
-    BackupSettings, ImageGcSettings, ImageRule, MetricsSettings, RegistrySettings, UiSettings,
-    Webhook,
+    BackupSettings, ImageGcSettings, ImageRule, MetricsSettings, ReadinessSettings,
+    RegistrySettings, UiSettings, Webhook,
 };
 use wharfie_host::node_info::{self, GenericResources};
 use wharfie_model::container::ContainerDefaults;
@@ -42,6 +42,8 @@ pub struct DaemonConfig {
     /// Mirrors that are tried before Docker Hub, as `https://HOST[:PORT]`.
     pub registry_mirrors: Vec<String>,
     pub metrics: MetricsSettings,
+    /// The URL for load balancers in front of the node.
+    pub readiness: Option<ReadinessSettings>,
     pub webhooks: Vec<Webhook>,
     /// ACME settings for the certificates of domains.
     pub acme: AcmeConfig,

@@ -67,6 +67,7 @@ pub(super) async fn open_drivers(
         warn!(%error, "containers run without an AppArmor profile");
     }
     let drivers = Drivers {
+        readiness_delay: config.readiness.map(|it| it.delay).unwrap_or_default(),
         leases: wharfie_host::leases::RunLeases::new(&config.exec_root),
         defaults: ContainerDefaults {
             apparmor: apparmor::default_profile().map(str::to_owned),

@@ -1,7 +1,8 @@
 //! Takes a node through the shutdown of its host.
 //!
 //! ```text
-//! requested ─► in a cluster: containers and leadership move ─► the other containers stop ─► the daemon exits
+//! requested ─► load balancers notice ─► in a cluster: containers and leadership move
+//!           ─► the other containers stop ─► the daemon exits
 //! ```
 //!
 //! Every wait for other nodes has a timeout, since they may be shutting down too.
@@ -32,13 +33,20 @@ pub(super) struct ShutdownChannels {
     pub(super) assignment_rx: watch::Receiver<Arc<Assignment>>,
     pub(super) manager_link_rx: watch::Receiver<ManagerLink>,
     pub(super) raft_status_rx: watch::Receiver<Arc<RaftStatus>>,
+    /// How long load balancers need to notice that the node is not ready.
+    pub(super) readiness_delay: Duration,
     /// Stops the daemon.
     pub(super) exit: CancellationToken,
 }
 
 /// Waits for the request, and drives the shutdown through its stages.
 pub(super) async fn run(mut channels: ShutdownChannels) {
-    channels.stages.handing_over.cancelled().await;
+    channels.stages.requested.cancelled().await;
+    if !channels.readiness_delay.is_zero() {
+        info!("the host is shutting down: waiting for load balancers to notice");
+        sleep(channels.readiness_delay).await;
+    }
+    channels.stages.handing_over.cancel();
     let is_in_cluster = !channels.assignment_rx.borrow().managers.is_empty();
     if is_in_cluster {
         info!("the host is shutting down: moving containers to other nodes");

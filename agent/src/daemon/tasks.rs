@@ -27,13 +27,16 @@ use wharfie_cluster::peer::Identities;
 use wharfie_cluster::session::{self, SessionConfig};
 use wharfie_cluster::wireguard_keys::WireGuardKeyStore;
 use wharfie_cluster::{Membership, autolock, fence_command};
-use wharfie_compose::settings::{BackupSettings, ImageGcSettings, MetricsSettings};
+use wharfie_compose::settings::{
+    BackupSettings, ImageGcSettings, MetricsSettings, ReadinessSettings,
+};
 use wharfie_distribution::follow;
 use wharfie_distribution::registry::HostedRegistry;
 use wharfie_host::load::{self, LoadChannels};
 use wharfie_host::monitoring::Monitoring;
 use wharfie_host::monitoring::host_health::{self, HealthChecks};
 use wharfie_host::node_info::OwnDescription;
+use wharfie_host::node_readiness::{self, ReadinessInputs};
 use wharfie_host::reachability::{self, ProbeChannels};
 use wharfie_host::{Drivers, LinuxHost, peers};
 use wharfie_model::assignment::Assignment;
@@ -132,6 +135,7 @@ pub(super) struct TaskConfig {
     pub(super) context: Arc<wharfie_api::Context>,
     pub(super) monitoring: Monitoring,
     pub(super) metrics: MetricsSettings,
+    pub(super) readiness: Option<ReadinessSettings>,
     /// The directories whose free space is checked.
     pub(super) checked_directories: Arc<[PathBuf]>,
     pub(super) listeners: Vec<UnixListener>,
@@ -208,6 +212,7 @@ impl Tasks {
             manager.clone(),
             config.last_known_rx,
         );
+        let readiness_delay = config.drivers.readiness_delay;
         let (host, host_event_rx) = LinuxHost::new(config.drivers, config.exit_event_rx);
         let last_assignment = config.last_known.assignment.as_ref();
 
@@ -267,10 +272,20 @@ impl Tasks {
                 assignment_rx: config.assignment_rx.clone(),
                 manager_link_rx: channels.manager_link_rx.clone(),
                 raft_status_rx: manager.raft_status(),
+                readiness_delay,
                 exit: config.shutdown.clone(),
             })
             .boxed(),
         );
+        if let Some(settings) = config.readiness {
+            let inputs = ReadinessInputs::new(
+                &host,
+                config.assignment_rx.clone(),
+                channels.manager_link_rx.clone(),
+                config.context.host_shutdown.clone(),
+            );
+            background.spawn(node_readiness::run(settings.address, inputs).boxed());
+        }
         background.spawn(host_health::run(health_checks).boxed());
         background.spawn(config.monitoring.run(config.metrics).boxed());
         background.spawn(async move { config.own_description.watch_routes().await }.boxed());

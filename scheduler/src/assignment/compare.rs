@@ -19,7 +19,7 @@ use wharfie_model::service::{Service, ServiceSpec};
 use wharfie_model::task::Task;
 
 use super::overlay::is_ingress_node;
-use super::{AssignmentInputs, contents, epoch, is_handed_over, login, spec_of};
+use super::{AssignmentInputs, contents, epoch, is_drained, is_handed_over, login, spec_of};
 use crate::assignment::ingress::ServiceParts;
 use crate::state::is_on_node;
 
@@ -85,6 +85,7 @@ impl<'a> Comparison<'a> {
                 || is_ingress_node(&before.state, id) != is_ingress_node(&after.state, id)
                 || data_in_use(before, id) != data_in_use(after, id)
                 || is_handed_over(&before.state, id) != is_handed_over(&after.state, id)
+                || is_drained(&before.state, id) != is_drained(&after.state, id)
                 || before.shared.volumes.get(id) != after.shared.volumes.get(id)
         });
     }

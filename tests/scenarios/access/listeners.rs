@@ -58,6 +58,8 @@ pub(super) fn ports() -> Table<Find, Listener<Port>> {
                 "tcp .*:5000", "distribution/src/registry.rs", Tcp(5000)),
             listener("[Metrics](#metrics), from `metrics-addr`", "yes yes yes yes yes",
                 "tcp 0.0.0.0:9323", "host/src/monitoring/server.rs", Tcp(9323)),
+            listener("[Readiness URL](../how-to/published-ports.md#put-a-load-balancer-in-front), from `readiness`", "yes yes yes yes yes",
+                "tcp 0.0.0.0:9324", "host/src/node_readiness/server.rs", Tcp(9324)),
             listener("Ingress, TCP 80", "yes yes yes yes no", "tcp .*:80", "ingress/src/process.rs", Tcp(80)),
             listener("Ingress, TCP 443", "yes yes yes yes no", "tcp .*:443", "ingress/src/process.rs", Tcp(443)),
             listener("Published TCP port", "yes yes yes yes no", "tcp .*:808[03]", "network/src/ports.rs", Tcp(8080)),

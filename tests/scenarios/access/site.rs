@@ -297,7 +297,7 @@ fn configure(host: &mut Host, node: usize) {
     };
     let settings = format!(
         "{{group: users, metrics-addr: '0.0.0.0:9323', ui: {{address: '0.0.0.0:8443', {certificate}}},
-        tlsverify: true, tlscacert: {top}/ca.pem, {certificate}, {own}}}"
+        readiness: {{address: '0.0.0.0:9324'}}, tlsverify: true, tlscacert: {top}/ca.pem, {certificate}, {own}}}"
     );
     fs::write(host.path("agent.yaml"), settings).unwrap();
     host.options = vec![

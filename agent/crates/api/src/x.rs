@@ -47,7 +47,7 @@ use crate::response::ApiResult;
 
 /// `POST /x/host/shutdown`
 async fn shut_down_host(context: &Context) -> ApiResult<Empty> {
-    context.host_shutdown.handing_over.cancel();
+    context.host_shutdown.requested.cancel();
     context.host_shutdown.stopped.cancelled().await;
     Ok(Empty)
 }

@@ -55,6 +55,7 @@ pub(super) async fn run(host: Weak<LinuxHost>, mut announced: watch::Receiver<Ar
             host.end_flows(&ended).await;
         }
         if is_applied {
+            host.applied_tx.send_replace(assignment.clone());
             let number = assignment.number();
             let event = HostEvent::BalancersApplied { number };
             if host.event_tx.send(event).await.is_err() {

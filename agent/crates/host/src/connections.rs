@@ -56,6 +56,7 @@ impl LinuxHost {
     /// Returns when the container has had no open connection for a moment, or after `limit`. A connection
     /// that has been idle for `limit` does not count. Reports when only idle connections are left.
     pub(super) async fn drain(&self, container: &ContainerId, limit: Duration) {
+        self.wait_for_load_balancers(container).await;
         let observed = match self.drivers.containers.observe(container).await {
             Ok(observed) => observed,
             Err(error) => {

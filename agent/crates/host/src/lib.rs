@@ -20,6 +20,7 @@
 //! | [`load`] | load reports for the leader |
 //! | [`peers`], [`routing`] | detects dead hosts, and takes their containers out of the load balancers |
 //! | [`node_info`] | the description of this machine for its registration |
+//! | [`node_readiness`] | the URL that tells load balancers whether to use this node |
 //! | [`monitoring`] | measurements of containers and of the host, metrics, and their history |
 //!
 //! # Example
@@ -52,6 +53,7 @@ pub mod load;
 mod logging;
 pub mod monitoring;
 pub mod node_info;
+pub mod node_readiness;
 pub mod peers;
 pub mod plugins;
 mod prepare;
@@ -113,6 +115,8 @@ pub struct Drivers {
     pub defaults: ContainerDefaults,
     /// The parent of all containers' cgroups.
     pub cgroup_parent: PathBuf,
+    /// How long load balancers need to notice that the node is not ready; zero without a readiness URL.
+    pub readiness_delay: Duration,
 }
 
 /// Capacity of the event queue to the node loop.
@@ -127,6 +131,8 @@ pub struct LinuxHost {
     announced_tx: watch::Sender<Arc<Assignment>>,
     /// The last assignment without the unreachable containers, for [`balancers`].
     routing_tx: watch::Sender<Arc<routing::Routing>>,
+    /// The last assignment that [`balancers`] has applied.
+    applied_tx: watch::Sender<Arc<Assignment>>,
     /// Locks that keep two updates of one container's virtual addresses in order. Several
     /// containers share a lock.
     balance_locks: [tokio::sync::Mutex<()>; 16],
@@ -154,6 +160,7 @@ impl LinuxHost {
             running: Mutex::default(),
             announced_tx: watch::Sender::default(),
             routing_tx,
+            applied_tx: watch::Sender::default(),
             balance_locks: Default::default(),
         });
         tasks::spawn(async move {

@@ -23,6 +23,8 @@ use crate::host::{ContainerPhase, Host, ObjectRef};
 /// The stages of a host's shutdown. Each token is cancelled when its stage is reached.
 #[derive(Clone, Debug, Default)]
 pub struct HostShutdown {
+    /// The node is no longer ready, but keeps serving.
+    pub requested: CancellationToken,
     /// The leader is asked to move containers away.
     pub handing_over: CancellationToken,
     /// The node loop stops the remaining containers.

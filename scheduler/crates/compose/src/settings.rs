@@ -8,6 +8,7 @@
 
 mod acme_dns;
 mod image_gc;
+mod readiness;
 mod ui;
 
 use std::collections::BTreeMap;
@@ -35,6 +36,7 @@ use super::schema::{
 use crate::diagnostic::{LoadError, Problems};
 
 pub use self::image_gc::ImageGcSettings;
+pub use self::readiness::ReadinessSettings;
 pub use self::ui::{UiSettings, UiTls};
 
 /// The settings specified in the file; the node uses defaults for the rest.
@@ -74,6 +76,8 @@ pub struct NodeSettings {
     /// `default`, `USER` or `USER:GROUP`: the owner of the subordinate ids for containers.
     pub userns_remap: Option<String>,
     pub metrics: MetricsSettings,
+    /// If set, the node serves its readiness URL.
+    pub readiness: Option<ReadinessSettings>,
     pub webhooks: Vec<Webhook>,
     /// If set, the leader backs up the cluster periodically.
     pub backup: Option<BackupSettings>,
@@ -313,6 +317,7 @@ static SETTINGS: &[Attribute] = &[
     supported("mtu", &COUNT),
     supported("node-generic-resources", &ONE_OR_MORE),
     supported("read-only-socket", &Schema::Path),
+    supported("readiness", &readiness::READINESS),
     supported(
         "registry",
         &Schema::Object(&[
@@ -419,6 +424,7 @@ impl Reader<'_> {
                 address: self.metrics_address(file),
                 allow: self.metrics_readers(file),
             },
+            readiness: self.readiness(file),
             webhooks: self.webhooks(file),
             containers: ContainerDefaults {
                 logging: self.logging(file),

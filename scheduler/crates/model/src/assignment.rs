@@ -52,6 +52,9 @@ pub struct Assignment {
     /// The host is shutting down, and the containers that can run on other nodes have moved there.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_handed_over: bool,
+    /// The node's availability is `drain`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_drained: bool,
     pub tasks: Vec<Arc<AssignedTask>>,
     pub networks: Vec<AssignedNetwork>,
     /// Ports that this node publishes for services, wherever their containers are.
