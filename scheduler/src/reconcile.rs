@@ -1,9 +1,9 @@
 //! Decides which changes bring the actual state to the desired state.
 //!
 //! ```text
-//! nodes ─► rebalance ─► schedule ─► copies ─► autoscale ─► services ─► reschedule ─► rollout ─► restart ─► stop ─► gate ─► allocate ─► place ─► evaluate ─► reap ─► handover ─┐
-//!   ▲                                                                                                                                                                          │
-//!   └───────────────────────────────────────────────────────────────────────────────────── until nothing changes ──────────────────────────────────────────────────────────────┘
+//! nodes ─► rebalance ─► schedule ─► copies ─► autoscale ─► services ─► reschedule ─► canary ─► rollout ─► restart ─► stop ─► gate ─► allocate ─► place ─► evaluate ─► reap ─► handover ─┐
+//!   ▲                                                                                                                                                                                    │
+//!   └───────────────────────────────────────────────────────────────────────────────────── until nothing changes ────────────────────────────────────────────────────────────────────────┘
 //! ```
 //!
 //! Each pass adds one kind of change to the draft left by the previous passes. Passes are
@@ -13,6 +13,7 @@
 pub mod allocate;
 pub(crate) mod autoscale;
 pub mod cache;
+pub(crate) mod canary;
 pub mod data;
 pub mod disruption;
 pub mod fencing;
@@ -81,6 +82,7 @@ fn round(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Option<Timestamp>
     autoscale::pass(draft);
     services::pass(draft);
     reschedule::pass(draft);
+    let next_verdict = canary::pass(draft);
     let next_step = rollout::pass(draft, cache);
     let next_restart = rolling_restart::pass(draft);
     restart::pass(draft);
@@ -97,6 +99,7 @@ fn round(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Option<Timestamp>
         next_move,
         next_run,
         next_expiry,
+        next_verdict,
         next_step,
         next_restart,
         next_evaluation,

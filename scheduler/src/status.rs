@@ -4,6 +4,7 @@
 //! complete, so a client that misses one loses nothing.
 
 mod build;
+mod canary;
 mod rollout;
 mod unreachable;
 
@@ -18,6 +19,7 @@ use wharfie_model::time::Timestamp;
 use crate::reconcile::place::unschedulable::{is_refusal, is_waiting_for_copy};
 
 pub use build::{all, of};
+pub use canary::AnalysisStatus;
 pub use rollout::RolloutStatus;
 pub use unreachable::unreachable_peers;
 

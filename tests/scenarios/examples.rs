@@ -36,6 +36,18 @@ fn the_client_of_the_update_example_loses_nothing() {
 }
 
 #[test]
+fn the_canary_example_catches_the_bad_release() {
+    let host = Host::new();
+    host.import("nginx", "nginx:1.22", &[]);
+    let script = root().join("examples/canary/run.sh");
+    host.shell(&format!("WHARFIE={} {}", binary(), script.display()))
+        .succeeds()
+        .says("failed: web: the canary's error rate is above 5%")
+        .says("web was promoted automatically");
+    host.leaves_nothing();
+}
+
+#[test]
 fn the_app_starts_only_after_the_migration_has_completed() {
     let host = Host::new();
     let file = example("job");

@@ -114,8 +114,8 @@ fn requests_are_routed_by_domain_and_path() {
     assert_eq!(host.shell(&format!("{refused}/refused")).stdout, "413");
 
     let requests = |labels: &str| metric(&host, &format!("wharfie_ingress_requests_total{labels}"));
-    let of_web = r#"{stack="app",service="web",code="2xx"}"#;
-    assert!(requests(of_web).unwrap() >= 3.0);
+    let of_web = r#"{stack="app",service="web",route="app.test",code="2xx"}"#;
+    assert!(requests(of_web).unwrap() >= 2.0);
     assert_eq!(requests(r#"{code="4xx"}"#), Ok(1.0));
 
     // An upgraded connection outlives the node's process.

@@ -19,6 +19,7 @@ mod build_layers;
 mod build_outputs;
 mod build_sources;
 mod ca_rotation;
+mod canaries;
 mod certificates;
 mod clients;
 mod commands;

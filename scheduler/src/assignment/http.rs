@@ -85,6 +85,7 @@ pub(super) fn route(
         },
         backends,
         measured: None,
+        canary: None,
     }
 }
 

@@ -13,6 +13,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use wharfie_model::assignment::{AssignedCertificate, AssignedRoute, IngressPort};
+use wharfie_model::canary::CanaryRoute;
 use wharfie_model::container::{NetworkMode, Protocol, PublishedPort};
 use wharfie_model::http_route::{HttpRoute, INGRESS_PORTS, wildcard};
 use wharfie_model::id::{NetworkId, NodeId};
@@ -170,11 +171,7 @@ impl IngressService {
         let backends = Backends::of(state, service)?;
         let (ports, routes) = (backends.ports(), backends.routes());
         let assigned = |served: &ServedRoute<'_>| {
-            let mut addresses: Vec<SocketAddr> = Vec::new();
-            for (backend, own) in &served.containers {
-                let with_port = |address| Some(SocketAddr::new(address, own.port?));
-                addresses.extend(backend.addresses().filter_map(with_port));
-            }
+            let addresses = served.addresses(|_| true);
             let protocol = served.containers.first().map(|(_, own)| own.protocol);
             let versions = served.containers.iter().map(|(it, _)| it.task.version);
             AssignedRoute {
@@ -184,6 +181,7 @@ impl IngressService {
                     version: versions.min().unwrap_or(service.version),
                     wake_timeout: service.wake_timeout(),
                 }),
+                canary: served.canary(service),
                 ..http::route(service, served.route, addresses)
             }
         };
@@ -236,6 +234,33 @@ impl IngressService {
             .iter()
             .filter(|port| !port.bound_on.contains(node));
         free.map(on_node).collect()
+    }
+}
+
+impl ServedRoute<'_> {
+    fn addresses(&self, is_meant: impl Fn(&Task) -> bool) -> Vec<SocketAddr> {
+        let mut addresses = Vec::new();
+        for (backend, own) in self.containers.iter().filter(|(it, _)| is_meant(it.task)) {
+            let with_port = |address| Some(SocketAddr::new(address, own.port?));
+            addresses.extend(backend.addresses().filter_map(with_port));
+        }
+        addresses
+    }
+
+    /// Returns the split of the requests, if the route has both canaries and other containers. A
+    /// paused update has no analysis, so its canaries have no share.
+    fn canary(&self, service: &Service) -> Option<CanaryRoute> {
+        let rules = service.split_traffic()?;
+        let backends = self.addresses(|task| task.version == service.version);
+        let has_others = (self.containers.iter()).any(|(it, _)| it.task.version != service.version);
+        (has_others && !backends.is_empty()).then(|| CanaryRoute {
+            version: service.version,
+            backends,
+            share: service.analysis().map(|it| it.share).unwrap_or_default(),
+            max_latency: rules.max_latency,
+            header: rules.header.clone(),
+            cookie: rules.cookie.clone(),
+        })
     }
 }
 
@@ -436,12 +461,14 @@ impl<'a> Backends<'a> {
             slot::is_serving(backend.task).then_some((*backend, own))
         };
         let mut containers: Vec<_> = self.all.iter().filter_map(with_own_route).collect();
-        let unproven = trial::unproven(self.service, containers.iter().map(|(it, _)| it.task));
+        let tasks = containers.iter().map(|(it, _)| it.task);
+        let unproven = trial::in_first_second(self.service, tasks);
         containers.retain(|(it, _)| !unproven.contains(&it.task.id));
-        let protocol = most_common(
-            containers.iter().map(|(_, own)| own.protocol),
-            route.protocol,
-        );
+        let unpromoted = trial::unpromoted(self.service, containers.iter().map(|(it, _)| it.task));
+        let is_promoted = |it: &Backend<'_>| !unpromoted.contains(&it.task.id);
+        containers.retain(|(it, _)| is_promoted(it) || it.task.version == self.service.version);
+        let promoted = containers.iter().filter(|(it, _)| is_promoted(it));
+        let protocol = most_common(promoted.map(|(_, own)| own.protocol), route.protocol);
         containers.retain(|(_, own)| own.protocol == protocol);
         ServedRoute { route, containers }
     }

@@ -38,7 +38,7 @@ use crate::plan;
 use crate::reconcile::allocate::virtual_ip;
 use crate::reconcile::data::host_paths::bind_mounts;
 use crate::reconcile::data::{loss, survey};
-use crate::reconcile::{place, rollout, slot};
+use crate::reconcile::{canary, place, rollout, slot};
 use crate::state::{Change, Draft, State};
 
 pub(super) fn deploy(
@@ -625,6 +625,9 @@ fn set_service(
         service.rollout = first_rollout(draft, &service);
         service.restart = None;
     }
+    if cause == DeploymentCause::Up && (replace || service.spec.mode != old.spec.mode) {
+        canary::check_scale(draft.state(), &service)?;
+    }
     if options.anonymous_volumes == AnonymousVolumes::TakeOver {
         mode::keeps_anonymous_volumes(draft.state(), &old, &service)?;
     }
@@ -704,7 +707,7 @@ pub(super) fn check_scale(state: &State, service: &Service) -> Result<(), Comman
     }
     match service.rollout.phase {
         RolloutPhase::Canary => check_canaries(state, service),
-        _ => Ok(()),
+        _ => canary::check_scale(state, service),
     }
 }
 

@@ -218,6 +218,10 @@ pub enum CommandError {
     #[error("with a scale of {replicas}, only canaries of service `{service}` would be left")]
     OnlyCanaries { service: String, replicas: u32 },
     #[error(
+        "cannot split the requests of service `{service}`: all of its containers would be canaries"
+    )]
+    NoBaseline { service: String, canaries: u32 },
+    #[error(
         "cannot add replicas to service `{service}` until its update has finished: its `per_replica` steps already belong to the new version"
     )]
     StepsAhead { service: String },
@@ -519,6 +523,9 @@ impl CommandError {
             )),
             Self::StepsAhead { service } => Some(format!(
                 "Finish the update, or run `wharfie rollback {service}` first."
+            )),
+            Self::NoBaseline { canaries, .. } => Some(format!(
+                "Give the service more containers than {canaries}, or remove `traffic` from its `canary`."
             )),
             Self::OnlyCanaries { service, .. } => Some(format!(
                 "First run `wharfie rollout promote {service}` or `wharfie rollout abort {service}`."

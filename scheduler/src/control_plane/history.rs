@@ -208,6 +208,7 @@ pub(super) fn record(
         removed_running,
         found_running: deploy::rollback::running_services(before, name),
         restores: Vec::new(),
+        promotions: Vec::new(),
         snapshots: entry.snapshots,
         found_finished: deploy::rollback::finished_services(before, name),
         definition,

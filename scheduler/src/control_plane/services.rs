@@ -916,7 +916,11 @@ pub(super) fn promote_rollout(
         });
     }
     for service in waiting {
-        update(draft, &service, |service| service.rollout.promote());
+        if service.split_traffic().is_some() {
+            crate::reconcile::canary::promote_by_user(draft, &service);
+        } else {
+            update(draft, &service, |service| service.rollout.promote());
+        }
     }
     Ok(Reply::Done)
 }

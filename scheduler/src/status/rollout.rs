@@ -8,6 +8,7 @@ use wharfie_model::service::Service;
 use wharfie_model::task::{DesiredState, Task, TaskState};
 use wharfie_model::time::Timestamp;
 
+use super::canary::{self, AnalysisStatus};
 use crate::control_plane::history;
 use crate::reconcile::rollout::{awaited_budget, progress};
 use crate::reconcile::slot;
@@ -28,6 +29,9 @@ pub struct RolloutStatus {
     /// Time until the canaries are promoted automatically, for display: `9m58s`.
     #[serde(default)]
     pub promoted_in: Option<String>,
+    /// Present while canaries are judged by their requests.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub analysis: Option<Box<AnalysisStatus>>,
     /// Summary for display: `2 of 5 updated, next in 10s`, `update failed: …`, `rolled back: …`.
     pub text: String,
 }
@@ -75,13 +79,17 @@ pub(super) fn of(state: &State, service: &Service) -> Option<RolloutStatus> {
         .next_at
         .filter(|_| rollout.phase == RolloutPhase::Canary);
     let promoted_in = promoted_at.map(|at| seconds(at.since(state.at)));
+    let analysis = canary::of(service, promoted_in.as_deref()).map(Box::new);
     let mut text = match rollout.phase {
         RolloutPhase::Deploying | RolloutPhase::Updating => format!("{updated} of {total} updated"),
-        RolloutPhase::Canary => match &promoted_in {
-            Some(left) => {
+        RolloutPhase::Canary => match (&analysis, &promoted_in) {
+            (Some(analysis), _) => {
+                format!("canary: {updated} of {total} updated, {}", analysis.text)
+            }
+            (None, Some(left)) => {
                 format!("canary: {updated} of {total} updated, the others follow in {left}")
             }
-            None => format!("canary: {updated} of {total} updated, awaiting promotion"),
+            (None, None) => format!("canary: {updated} of {total} updated, awaiting promotion"),
         },
         RolloutPhase::Completed => format!("updated, but {reason}"),
         RolloutPhase::Paused if reason == PAUSED_BY_USER => format!("paused: {reason}"),
@@ -106,6 +114,7 @@ pub(super) fn of(state: &State, service: &Service) -> Option<RolloutStatus> {
         updated,
         total,
         promoted_in,
+        analysis,
         text,
     })
 }

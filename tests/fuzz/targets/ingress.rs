@@ -88,6 +88,7 @@ pub(super) fn routes() -> HttpIngress {
         https: HttpsPolicy::Never,
         backends: vec![backend.parse::<SocketAddr>().unwrap()],
         measured: None,
+        canary: None,
     };
     let routes = vec![
         route("app.test", "/", PUBLIC),

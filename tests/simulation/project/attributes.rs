@@ -267,6 +267,8 @@ fn update_policy(random: &mut Random) -> UpdatePolicy {
         canary: random.happens(400).then(|| Canary {
             replicas: 1 + random.index(2) as u32,
             promote_after: duration(random, 3000),
+            // The simulation has no HTTP requests; the sequences of the scheduler do.
+            traffic: None,
         }),
         prefer_local: *random.clone().pick(&[None, Some(false), Some(true)]),
         // The API acts on these, and it is not part of the simulation.

@@ -26,6 +26,7 @@ mod plan;
 mod pull_override;
 mod restored_workers;
 pub(crate) mod route;
+mod route_requests;
 mod run;
 mod stack_actions;
 pub(crate) mod ui_tokens;

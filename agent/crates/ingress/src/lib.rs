@@ -24,6 +24,7 @@
 //! | [`connection`], [`http1`], [`http2`] | connections to containers |
 //! | [`tls`], [`certificate`] | selects the certificate; reads and ranks certificates |
 //! | [`access_log`], [`requests`] | one log line per request, and request counters |
+//! | [`split`] | the share of the canaries |
 //! | [`meter`] | the requests of each version, for load reports |
 //! | [`in_flight`] | the requests in flight, and those that wait for a sleeping service |
 //!
@@ -70,6 +71,7 @@ mod reply;
 mod requests;
 mod retry;
 mod server;
+mod split;
 mod table;
 mod tls;
 

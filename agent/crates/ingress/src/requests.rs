@@ -1,6 +1,6 @@
-//! Counts each service's requests by status and by the time until their response ended.
+//! Counts each route's requests by status and by the time until their response ended.
 //!
-//! A service's counts are dropped with its last domain.
+//! A route's counts are dropped when it is removed, or moves to another service.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -17,12 +17,15 @@ pub const DURATION_BOUNDS: [f64; 11] = [
     0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0,
 ];
 
-/// The requests of a service since the ingress process has started.
+/// The requests of a service's route since the ingress process has started.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ServiceRequests {
     pub stack: String,
     /// Empty for requests to unknown hosts and paths.
     pub service: String,
+    /// `app.example.com/api`; empty if `service` is.
+    #[serde(default)]
+    pub route: String,
     /// Counts by the first digit of the status, from 1 to 5.
     pub by_status: [u64; 5],
     /// Counts of requests above one bound and up to the next. The last bucket holds requests that
@@ -32,7 +35,7 @@ pub struct ServiceRequests {
     pub seconds: f64,
 }
 
-/// Request counts, keyed by the service's full name.
+/// Request counts, keyed by the route's name.
 #[derive(Debug, Default)]
 pub(super) struct RequestCounters(Mutex<HashMap<String, ServiceRequests>>);
 
@@ -40,12 +43,13 @@ impl RequestCounters {
     /// Counts a completed request. `route` is `None` if no service has its domain and path.
     pub(super) fn count(&self, route: Option<&Route>, status: StatusCode, duration: Duration) {
         let mut services = self.services();
-        let name = route.map_or("", |route| &route.service);
+        let name = route.map_or("", |route| &route.name);
         if !services.contains_key(name) {
             let (stack, service) = route.map(Route::names).unwrap_or_default();
             let requests = ServiceRequests {
                 stack: stack.to_owned(),
                 service: service.to_owned(),
+                route: name.to_owned(),
                 ..ServiceRequests::default()
             };
             services.insert(name.to_owned(), requests);
@@ -65,10 +69,10 @@ impl RequestCounters {
         requests.seconds += seconds;
     }
 
-    /// Forgets the services that the table does not have.
+    /// Forgets the routes that the table does not have.
     pub(super) fn keep(&self, table: &RouteTable) {
         self.services()
-            .retain(|name, _| name.is_empty() || table.has_service(name));
+            .retain(|name, it| name.is_empty() || table.has_route(name, (&it.stack, &it.service)));
     }
 
     pub(super) fn all(&self) -> Vec<ServiceRequests> {

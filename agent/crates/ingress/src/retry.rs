@@ -32,6 +32,7 @@ use super::http2::{self, Http2Client};
 use super::in_flight::Gauge;
 use super::meter::{Measurement, Meter};
 use super::reply::{Reply, bad_body, broken_off, unavailable, unknown};
+use super::split::Target;
 use super::table::{Route, RouteTable};
 
 /// A request waits this long for a container that accepts it.
@@ -187,10 +188,12 @@ impl Clients {
             let Some(route) = current.route(request.host, request.path) else {
                 return Err(unknown(request.host));
             };
-            if let Some(backend) = tried.next_backend(route) {
-                if !std::mem::replace(&mut tried.has_begun, true) {
-                    tried.measurement = route.meter.as_ref().map(Meter::start);
-                }
+            let backend = if tried.has_begun {
+                tried.next_backend(route)
+            } else {
+                tried.first_backend(route, &request.parts.headers)
+            };
+            if let Some(backend) = backend {
                 return Ok((backend, route.protocol));
             }
             let waited = started.elapsed();
@@ -202,7 +205,7 @@ impl Clients {
                 return Err(unavailable(route));
             }
             tried.refused.clear();
-            let pause = if route.pool.backends.is_empty() {
+            let pause = if route.pools().all(|pool| pool.backends.is_empty()) {
                 if route.wake_timeout.is_some() && waiting.is_none() {
                     waiting = route.gauge.as_ref().map(Gauge::wait);
                 }
@@ -218,13 +221,30 @@ impl Clients {
 }
 
 impl Tried {
-    /// Prefers a container that has not had the request yet.
+    /// Assigns the request to a version, and starts to measure it.
+    fn first_backend(&mut self, route: &Route, headers: &HeaderMap) -> Option<Arc<Backend>> {
+        let canaries = route.canaries.as_ref();
+        let (pool, meter) = match canaries.map(|it| (it, it.target(headers))) {
+            Some((canaries, Target::Canary)) => (&canaries.pool, canaries.meter.as_ref()),
+            Some((canaries, Target::Preview)) => (&canaries.pool, None),
+            Some((canaries, Target::Stable)) if route.pool.backends.is_empty() => {
+                (&canaries.pool, None)
+            }
+            Some((_, Target::Stable)) | None => (&route.pool, route.meter.as_ref()),
+        };
+        let backend = pool.choose(&[])?;
+        (self.has_begun, self.measurement) = (true, meter.map(Meter::start));
+        Some(backend)
+    }
+
+    /// Prefers a container that has not had the request yet, and that is not a canary.
     fn next_backend(&self, route: &Route) -> Option<Arc<Backend>> {
+        let choose = |excluded: &[SocketAddr]| route.pools().find_map(|it| it.choose(excluded));
         let other = self.broken.and_then(|broken| {
             let all = [self.refused.as_slice(), &[broken]].concat();
-            route.pool.choose(&all)
+            choose(&all)
         });
-        other.or_else(|| route.pool.choose(&self.refused))
+        other.or_else(|| choose(&self.refused))
     }
 }
 

@@ -368,6 +368,7 @@ mod tests {
             https: HttpsPolicy::Never,
             backends: vec![listener.local_addr().unwrap()],
             measured: None,
+            canary: None,
         }];
         let http = HttpIngress {
             routes,

@@ -16,6 +16,7 @@ use super::backend::{Backends, Pool};
 use super::certificate::{certified_key, challenge_key, preference};
 use super::in_flight::{Flight, Gauge};
 use super::meter::Meter;
+use super::split::{Canaries, stable_backends};
 
 #[derive(Debug, Default)]
 pub(super) struct RouteTable {
@@ -33,7 +34,11 @@ pub(super) struct Route {
     /// `stack_service`
     pub(super) service: String,
     stack: Option<String>,
+    /// `app.example.com/api`
+    pub(super) name: String,
+    /// The containers, apart from canaries.
     pub(super) pool: Pool,
+    pub(super) canaries: Option<Canaries>,
     /// Counts the requests of the pool, if the leader asks for them.
     pub(super) meter: Option<Meter>,
     pub(super) gauge: Option<Arc<Gauge>>,
@@ -95,12 +100,13 @@ impl RouteTable {
 
     pub(super) fn has_backend(&self, backend: &SocketAddr) -> bool {
         let mut routes = self.routes.values().flatten();
-        routes.any(|route| route.pool.contains(backend))
+        routes.any(|route| route.pools().any(|pool| pool.contains(backend)))
     }
 
-    pub(super) fn has_service(&self, name: &str) -> bool {
+    /// Returns whether the route with this name leads to the service of this stack.
+    pub(super) fn has_route(&self, name: &str, service: (&str, &str)) -> bool {
         let mut routes = self.routes.values().flatten();
-        routes.any(|route| route.service == name)
+        routes.any(|route| route.name == name && route.names() == service)
     }
 
     /// Returns a request's route, unless the container could interpret the path as belonging to
@@ -175,12 +181,15 @@ impl RouteTable {
 
 impl Route {
     fn new(route: &AssignedRoute, backends: &mut Backends) -> Self {
+        let max_latency = route.canary.as_ref().and_then(|it| it.max_latency);
         Self {
             service: route.service.clone(),
             stack: route.stack.clone(),
-            pool: backends.pool(&route.backends),
+            name: format!("{}{}", route.host, route.path.trim_end_matches('/')),
+            pool: backends.pool(&stable_backends(route)),
+            canaries: Canaries::of(route, backends),
             meter: (route.measured.as_ref())
-                .map(|it| backends.meters.meter(&it.service, it.version, None)),
+                .map(|it| backends.meters.meter(&it.service, it.version, max_latency)),
             gauge: (route.measured.as_ref()).map(|it| backends.gauges.gauge(&it.service)),
             wake_timeout: route.measured.as_ref().and_then(|it| it.wake_timeout),
             protocol: route.protocol,
@@ -192,6 +201,11 @@ impl Route {
     /// Counts a request as in flight, if the service is measured.
     pub(super) fn enter(&self) -> Option<Flight> {
         self.gauge.as_ref().map(Gauge::enter)
+    }
+
+    /// Returns the pools in the order in which a request that has failed tries them.
+    pub(super) fn pools(&self) -> impl Iterator<Item = &Pool> {
+        std::iter::once(&self.pool).chain(self.canaries.iter().map(|it| &it.pool))
     }
 
     /// Returns the route's stack and service names.
@@ -304,6 +318,7 @@ mod tests {
                     "10.0.0.2:80".parse().unwrap(),
                 ],
                 measured: None,
+                canary: None,
             }
         });
         let http = HttpIngress {
@@ -342,7 +357,8 @@ mod tests {
         let names = |host: &str| table.route(host, "/").unwrap().names();
         assert_eq!(names("a.test"), ("shop", "web_app"));
         assert_eq!(names("b.test"), ("", "lone"));
-        assert!(table.has_service("lone") && !table.has_service("shop"));
+        assert!(table.has_route("b.test", ("", "lone")));
+        assert!(!table.has_route("a.test", ("", "lone")));
     }
 
     #[test]

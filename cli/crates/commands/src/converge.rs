@@ -507,6 +507,12 @@ pub(crate) fn awaits_promotion(service: &ServiceStatus) -> bool {
     rollout.is_some_and(|rollout| rollout.phase == RolloutPhase::Canary)
 }
 
+/// Returns whether the canaries are judged by their requests, and the update ends without a user.
+fn awaits_verdict(service: &ServiceStatus) -> bool {
+    let analysis = service.rollout.as_ref().and_then(|it| it.analysis.as_ref());
+    analysis.is_some_and(|analysis| analysis.is_automatic)
+}
+
 fn health(container: &ContainerStatus) -> Option<HealthStatus> {
     container.health.as_ref().map(|health| health.status)
 }
@@ -542,6 +548,7 @@ fn has_reached(service: &ServiceStatus, goal: Goal) -> bool {
         },
         Goal::Healthy => {
             is_settled
+                && !awaits_verdict(service)
                 && wanted_containers(service).all(|container| {
                     container.state.is_terminal()
                         || !service.has_healthcheck

@@ -487,10 +487,17 @@ fn print_canary_hint(service: &ServiceStatus) {
         rollout.filter(|rollout| rollout.phase == RolloutPhase::Canary && rollout.total > 0)
     {
         let (name, updated, total) = (&service.name, rollout.updated, rollout.total);
-        let timer = (rollout.promoted_in.as_ref())
-            .map_or_else(String::new, |left| format!("; the others follow in {left}"));
+        let outlook = match (&rollout.analysis, &rollout.promoted_in) {
+            (Some(analysis), _) => format!(" and gets {}", analysis.text),
+            (None, Some(left)) => format!("; the others follow in {left}"),
+            (None, None) => String::new(),
+        };
+        let promotion = match rollout.analysis.as_ref().and_then(|it| it.next_share) {
+            Some(share) => format!("raises its share to {share}"),
+            None => "updates the others".to_owned(),
+        };
         output::note(format!(
-            "{name}: the new version runs in {updated} of {}{timer}. `wharfie rollout promote {name}` updates the others, and `wharfie rollout abort {name}` reverts the update.",
+            "{name}: the new version runs in {updated} of {}{outlook}. `wharfie rollout promote {name}` {promotion}, and `wharfie rollout abort {name}` reverts the update.",
             plural(total, "container")
         ));
     }

@@ -5,6 +5,7 @@
 
 mod autoscale;
 mod build;
+mod canary;
 mod container;
 mod deploy;
 mod device;

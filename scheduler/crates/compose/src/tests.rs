@@ -1,6 +1,7 @@
 //! Loader tests: small projects, and the models, canonical files and messages that they produce.
 
 mod attributes;
+mod canaries;
 mod canonical;
 mod discovery;
 mod errors;

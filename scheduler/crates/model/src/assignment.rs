@@ -13,6 +13,7 @@ use std::time::Duration;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use crate::canary::CanaryRoute;
 use crate::cluster::Secret;
 use crate::container::{ContainerSpec, Protocol};
 use crate::fencing::Autonomy;
@@ -401,6 +402,9 @@ pub struct AssignedRoute {
     /// Set if the node reports the route's requests to the leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub measured: Option<MeasuredRoute>,
+    /// Set if some of the backends get only a share of the requests.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub canary: Option<CanaryRoute>,
 }
 
 /// The condition for redirecting plain HTTP to HTTPS.

@@ -41,6 +41,9 @@ pub struct Deployment {
     /// One sentence for each restore of the stack's volumes since this deployment.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub restores: Vec<String>,
+    /// One sentence for each service whose canaries were promoted, with the figures of their requests.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub promotions: Vec<String>,
     /// By volume: its data just before this deployment, as long as that is kept.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub snapshots: BTreeMap<String, LocalSnapshot>,

@@ -22,6 +22,7 @@ pub mod assignment;
 pub mod autoscale;
 pub mod autoscale_check;
 pub mod backup;
+pub mod canary;
 pub mod cluster;
 pub mod container;
 pub mod content;

@@ -14,7 +14,6 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::id::{ServiceId, TaskId};
-use crate::service::Service;
 
 /// The upper bounds of [`RequestCounts::by_latency`], in milliseconds.
 pub const LATENCY_BOUNDS_MILLIS: [u64; 15] = [
@@ -87,13 +86,6 @@ pub struct MeasuredRoute {
     /// Set if the service may be asleep: a request waits this long for it, and is reported at once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wake_timeout: Option<Duration>,
-}
-
-impl Service {
-    /// Returns whether decisions about the service depend on its load, so that nodes report it.
-    pub fn is_measured(&self) -> bool {
-        self.open_canary().is_some() || self.spec.autoscaled().is_some()
-    }
 }
 
 impl ServiceLoad {

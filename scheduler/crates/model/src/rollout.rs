@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::canary::CanaryAnalysis;
 use super::id::{ContainerId, TaskId};
 use super::task::Task;
 use super::time::Timestamp;
@@ -75,6 +76,13 @@ pub struct Rollout {
     /// well.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_promoted: bool,
+    /// The requests of canaries with traffic rules; see `Service::analysis`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub analysis: Option<Box<CanaryAnalysis>>,
+    /// The versions with traffic rules that have not been promoted: the current one, and those that
+    /// failed or were superseded. Their containers get no connections beyond what the rules allow.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unpromoted_versions: BTreeSet<u64>,
     /// The dependencies that the last deployment left out (`--no-deps`). New containers do not wait for them; `start`
     /// and restarts do.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -199,6 +207,10 @@ impl Rollout {
     pub(crate) fn enter(&mut self, phase: RolloutPhase, reason: String, start: PhaseStart) {
         // The outage that a failed update has caused lasts until the next one succeeds.
         self.has_replaced &= self.is_unfinished_update() && phase == RolloutPhase::Updating;
+        if self.is_finished() {
+            self.unpromoted_versions.clear();
+        }
+        self.analysis = None;
         self.is_return = false;
         self.phase = phase;
         self.reason = reason;

@@ -1,5 +1,6 @@
 //! A service: its spec, its number of containers, and the settings that replace and restart them.
 
+mod canary;
 mod moves;
 mod scaling;
 mod update;
@@ -24,6 +25,7 @@ use super::time::Timestamp;
 use super::volume::VolumeSpec;
 use crate::autoscale::{Autoscale, ScalingStep};
 use crate::backup::BackupPolicy;
+use crate::canary::TrafficRules;
 
 /// Docker Compose label that holds a resource's project.
 pub const PROJECT_LABEL: &str = "com.docker.compose.project";
@@ -273,13 +275,16 @@ pub struct BackupHooks {
 
 /// The first containers of a new version, which serve alongside the old version before the rest are
 /// replaced.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Canary {
     pub replicas: u32,
     /// How long the canaries must serve before they are promoted; `None` waits for
     /// `rollout promote`.
     pub promote_after: Option<Duration>,
+    /// Without these, the canaries get connections like any other container.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub traffic: Option<TrafficRules>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

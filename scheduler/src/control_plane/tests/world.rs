@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use wharfie_model::assignment::{AssignedTask, Assignment};
+use wharfie_model::canary::{Share, TrafficRules};
 use wharfie_model::container::*;
 use wharfie_model::id::*;
 use wharfie_model::network::NetworkSpec;
@@ -537,7 +538,18 @@ fn service(stack_name: &str, line: &str, stack: &mut Stack) -> ServiceSpec {
                 spec.policy.canary = Some(Canary {
                     replicas: words.next().unwrap().parse().unwrap(),
                     promote_after: None,
+                    traffic: None,
                 });
+            }
+            "traffic" => {
+                let steps = words.next().unwrap().split(',');
+                spec.policy.canary.as_mut().unwrap().traffic = Some(TrafficRules {
+                    steps: steps.map(|step| Share::parse(step).unwrap()).collect(),
+                    pauses_on_failure: line.contains("or-else pause"),
+                    ..TrafficRules::default()
+                });
+                let route = r#"{"host": "canary.test", "path": "/", "port": 80, "tls": "off"}"#;
+                spec.routes.push(serde_json::from_str(route).unwrap());
             }
             "promoted-after" => {
                 let time = seconds(words.next().unwrap());

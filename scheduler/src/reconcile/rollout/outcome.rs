@@ -7,6 +7,7 @@
 //! tolerated failures, or `continue` ──────► Completed, with the failures as reason
 //! the same, but no slot was updated ──────► an update ends as with too many failures
 //! a canary failed ────────────────────────► as with too many failures
+//! its requests show that a canary is bad ─► RollingBack, unless the file says `pause`
 //! all canaries updated ───────────────────► Canary, until `promote_after` or a user promotes the update
 //! ```
 //!
@@ -51,6 +52,10 @@ pub(super) fn of(
     slots: &[Slot],
     now: Timestamp,
 ) -> RolloutOutcome {
+    if let Some(reason) = service.analysis().and_then(|it| it.failure.clone()) {
+        let cause = FailureCause::Version;
+        return RolloutOutcome::Failed { reason, cause };
+    }
     let mut tally = SlotTally::default();
     for slot in slots {
         tally.add(slot_state(state, service, slot, now));
@@ -127,7 +132,9 @@ fn of_canaries(service: &Service, tally: &SlotTally, now: Timestamp) -> Option<R
     }
     // The timer restarts after a pause.
     let since = tally.updated_at.max(service.rollout.started_at);
-    let due = canary.promote_after.map(|time| since.plus(time));
+    // With traffic rules, the `canary` pass promotes.
+    let time = canary.promote_after.filter(|_| canary.traffic.is_none());
+    let due = time.map(|time| since.plus(time));
     if due.is_some_and(|due| due <= now) {
         return Some(RolloutOutcome::Promoted);
     }
@@ -283,8 +290,11 @@ pub(super) fn write(
         }
         (RolloutOutcome::Failed { reason, cause }, _) => {
             let update = service.spec.update.as_ref();
-            let wants_rollback =
-                update.is_some_and(|update| update.failure_action == FailureAction::Rollback);
+            let wants_rollback = update
+                .is_some_and(|update| update.failure_action == FailureAction::Rollback)
+                || service
+                    .split_traffic()
+                    .is_some_and(|it| !it.pauses_on_failure);
             let reason = match cause {
                 _ if !wants_rollback => reason,
                 FailureCause::Budget => reason,

@@ -6,6 +6,7 @@ use wharfie_model::task::TaskState;
 use wharfie_model::time::Timestamp;
 
 use super::slots::{self, RolloutMode, SlotState};
+use crate::reconcile::canary::step_due_at;
 use crate::reconcile::disruption::BudgetError;
 use crate::reconcile::gate::{self, Gate};
 use crate::reconcile::slot;
@@ -58,6 +59,10 @@ pub fn progress(state: &State, service: &Service) -> RolloutProgress {
         && is_waiting
     {
         progress.waits_for.get_or_insert(reason);
+    }
+    if service.rollout.phase == RolloutPhase::Canary && service.split_traffic().is_some() {
+        progress.next_at = step_due_at(state, service).filter(|at| *at > state.at);
+        return progress;
     }
     if service.rollout.phase == RolloutPhase::Canary {
         let canary = service.open_canary();

@@ -20,6 +20,7 @@ use crate::control_plane::tests::world::stack;
 use crate::control_plane::{CommandError, execute};
 use crate::reconcile::{ReconcileCache, observe, reconcile, restart, slot};
 use crate::state::draft::IdGenerator;
+use crate::state::load::LoadHistory;
 use crate::state::{Batch, Change, Draft, State, is_on_node};
 
 /// How all containers with an image fail.
@@ -50,6 +51,7 @@ pub(super) enum Leader {
 pub(super) struct Fleet {
     pub(super) state: State,
     pub(super) leader: Leader,
+    pub(super) load: Arc<LoadHistory>,
     pub(super) fates: BTreeMap<String, Fate>,
     /// The timer that the last decision has set.
     pub(super) wake_at: Option<Timestamp>,
@@ -77,6 +79,7 @@ impl Fleet {
         let mut fleet = Self {
             state: State::default(),
             leader: Leader::Stays,
+            load: Arc::default(),
             fates: BTreeMap::new(),
             wake_at: None,
             most_alive: BTreeMap::new(),
@@ -213,7 +216,8 @@ impl Fleet {
             let state: State = serde_json::from_str(&written).unwrap();
             self.state = state.indexed();
         }
-        let mut draft = Draft::new(&self.state, &mut self.ids, self.now);
+        let mut draft =
+            Draft::new(&self.state, &mut self.ids, self.now).with_load(self.load.clone());
         self.wake_at = reconcile(&mut draft, &mut self.cache);
         let changes = draft.into_changes();
         let decided = !changes.is_empty();

@@ -60,6 +60,8 @@ enum Action {
     Drain(&'static str),
     RecoverNodes,
     Rebalance,
+    /// Requests to the domain of `web`, with the percentages of errors of the canary and the others.
+    Request([u64; 2]),
 }
 
 /// The time until the next action.
@@ -162,6 +164,31 @@ proptest! {
     ) {
         Run::check(settings, &steps);
     }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn a_stack_with_traffic_rules_recovers_from_any_sequence(
+        web in select(vec![
+            "x3 canary 1 traffic 10%",
+            "x3 canary 1 traffic 10% promoted-after 30",
+            "x3 canary 2 traffic 50% promoted-after 5 start-first or-else pause",
+        ]),
+        steps in proptest::collection::vec((action_or_requests(), pause()), 2..9),
+    ) {
+        let settings = Settings { web, needs: "", db: "", migration: None, stop_seconds: 0 };
+        Run::check(settings, &steps);
+    }
+}
+
+fn action_or_requests() -> impl Strategy<Value = Action> {
+    prop_oneof![
+        3 => action(),
+        1 => Just(Action::UpdateWeb(None)),
+        2 => select(vec![[0, 0], [100, 0], [50, 50]]).prop_map(Action::Request),
+    ]
 }
 
 #[test]

@@ -16,6 +16,34 @@ pub struct IngressStatus {
     pub local_root: Option<String>,
 }
 
+/// The requests of all routes, since the ingress process of each node has started.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "PascalCase")]
+pub struct IngressRequests {
+    pub routes: Vec<RouteRequests>,
+    /// The upper bounds of the buckets in `ByDuration`, in seconds. The last bucket has none.
+    pub duration_bounds: Vec<f64>,
+    /// The nodes that did not respond, so that their requests are missing.
+    pub silent_nodes: Vec<String>,
+}
+
+/// The completed requests of a route.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "PascalCase")]
+pub struct RouteRequests {
+    /// `app.example.com/api`; empty for requests to unknown domains and paths.
+    pub route: String,
+    pub stack: String,
+    pub service: String,
+    pub requests: u64,
+    /// Responses with a 5xx status.
+    pub errors: u64,
+    /// Requests by the time until their response ended.
+    pub by_duration: Vec<u64>,
+}
+
 /// A domain and its service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

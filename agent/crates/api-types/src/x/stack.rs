@@ -171,6 +171,9 @@ pub struct DeploymentSummary {
     /// One sentence for each restore of a volume after this deployment.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub restores: Vec<String>,
+    /// One sentence for each service whose canaries were promoted, with the figures of their requests.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub promotions: Vec<String>,
 }
 
 /// A former container, and the node with its log.

@@ -21,7 +21,7 @@ use wharfie_api_types::x::host::{CopyPass, CopyReceipt, ImagePrefetch, NodeActiv
 use wharfie_api_types::x::image::{
     Inventory, InventoryRequest, NodeDiskUsage, NodePrune, NodeResult,
 };
-use wharfie_api_types::x::ingress::IngressStatus;
+use wharfie_api_types::x::ingress::{IngressRequests, IngressStatus, RouteRequests};
 use wharfie_api_types::x::job::{JobRequested, JobSummary};
 use wharfie_api_types::x::node::{NodeRemoved, NodeView, TaskView};
 use wharfie_api_types::x::overview::OverviewChange;
@@ -423,6 +423,10 @@ described_endpoints! {
         Ingress = GET "/x/ingress",
             state: None, node: Manager, token: Allow, session: Deny, peer: Deny,
             request: Empty, response: Json<IngressStatus>;
+        /// Returns the requests of each route, on all nodes together.
+        IngressRequests = GET "/x/ingress/requests",
+            state: None, node: Manager, token: Allow, session: Deny, peer: Deny,
+            request: Empty, response: Json<IngressRequests>;
         /// Lists the scheduled services of all stacks.
         Jobs = GET "/x/jobs",
             state: Response, node: Manager, token: Allow, session: Deny, peer: Deny,
@@ -449,6 +453,10 @@ described_endpoints! {
         History = GET "/x/host/history",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,
             query: [since, until, step, stack, service], request: Empty, response: Json<NodeSeries>;
+        /// Returns the requests of each route on this host.
+        Requests = GET "/x/host/requests",
+            state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,
+            request: Empty, response: Json<Vec<RouteRequests>>;
         /// Streams this host's activity for a stack.
         StackActivity { name } = GET "/x/host/stacks/{name}",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,

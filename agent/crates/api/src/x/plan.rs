@@ -155,6 +155,7 @@ pub(super) fn deployments(
         changed: [row.changed.as_slice(), &row.adjusted].concat(),
         outcome: history::outcome(&state, row),
         restores: row.restores.clone(),
+        promotions: row.promotions.clone(),
     };
     let rows: Vec<_> = history::deployments(&state, name).map(summary).collect();
     Ok(Json(rows))

@@ -108,6 +108,7 @@ pub(crate) async fn view(
         ViewEndpoint::WatchOverview => overview::watch(context, &request),
         ViewEndpoint::History => history::history(&context, &request).await,
         ViewEndpoint::Ingress => ingress::status(&context).await,
+        ViewEndpoint::IngressRequests => super::route_requests::of_cluster(&context).await,
         ViewEndpoint::Jobs => jobs::list(&context),
         ViewEndpoint::Unused { kind } => prune::preview(&context, &request, kind).await,
     }
@@ -123,6 +124,7 @@ pub(crate) async fn host(
         E::Containers => container_details::host_containers(&context, &request).await,
         E::Events => events::host_events(&context),
         E::History => history::host_history(&context, &request).await,
+        E::Requests => super::route_requests::of_host(&context).await,
         E::StackActivity { name } => Ok(watch::host_activity(context, name)),
         E::Errors => Ok(Json(stuck_removal::on_host(&context))),
         E::Paths => host_paths::on_host(request).await,

@@ -363,6 +363,7 @@ fn write_requests(page: &mut PageWriter, facts: &Facts<'_>) {
             let labels = Labels::new([
                 ("stack", &*requests.stack),
                 ("service", &*requests.service),
+                ("route", &*requests.route),
                 ("code", class),
             ]);
             page.sample(&labels, count);
@@ -374,7 +375,11 @@ fn write_requests(page: &mut PageWriter, facts: &Facts<'_>) {
         "Time from the request headers to the end of the response.",
     );
     for requests in &facts.requests {
-        let names = [("stack", &*requests.stack), ("service", &*requests.service)];
+        let names = [
+            ("stack", &*requests.stack),
+            ("service", &*requests.service),
+            ("route", &*requests.route),
+        ];
         let (labels, counts) = (Labels::new(names), &requests.by_duration);
         page.histogram(&labels, &DURATION_BOUNDS, counts, requests.seconds);
     }

@@ -49,7 +49,7 @@ enum Command {
         /// Services to resume [default: all paused services]
         services: Vec<String>,
     },
-    /// Promote the canaries and finish the rollout
+    /// Promote the canaries to their next share of the requests, or finish the rollout
     Promote {
         /// Services to promote [default: all services with canaries]
         services: Vec<String>,
@@ -175,12 +175,9 @@ fn history_table(rows: &[DeploymentSummary], now: Timestamp) -> String {
             },
         ]);
     }
-    let restores = rows.iter().flat_map(|row| {
-        row.restores
-            .iter()
+    let notes = rows.iter().flat_map(|row| {
+        (row.promotions.iter().chain(&row.restores))
             .map(|note| format!("\nAfter deployment {}, {note}.\n", row.number))
     });
-    std::iter::once(table.render())
-        .chain(restores.rev())
-        .collect()
+    std::iter::once(table.render()).chain(notes.rev()).collect()
 }

@@ -1,6 +1,7 @@
 //! `stats`: prints the CPU, memory, network and disk usage of containers.
 
 mod history;
+mod routes;
 mod usage;
 
 use std::collections::BTreeSet;
@@ -33,6 +34,9 @@ pub(crate) struct Args {
     /// Show average and peak usage since timestamp, e.g. 2026-01-02T13:23:37Z or 42m, at most 24h
     #[arg(long, value_name = "TIME", conflicts_with_all = ["all", "no_trunc"])]
     since: Option<String>,
+    /// Show the requests, errors and latency of each route instead of containers
+    #[arg(long, conflicts_with_all = ["all", "no_trunc", "since"])]
+    routes: bool,
     /// Services to show [default: all]
     services: Vec<String>,
 }
@@ -65,6 +69,9 @@ impl Args {
         if let Some(since) = &self.since {
             let (services, format) = (&self.services, &self.options.format);
             return history::show(&client, &project, services, since, format).await;
+        }
+        if self.routes {
+            return routes::show(&client, &project, &self.services, &self.options).await;
         }
         let list = async || docker::containers_of_services(&client, &project, &self.services).await;
         self.options.show(&client, list).await

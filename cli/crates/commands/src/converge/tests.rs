@@ -65,6 +65,7 @@ fn rollout(phase: RolloutPhase) -> RolloutStatus {
         updated: 0,
         total: 1,
         promoted_in: None,
+        analysis: None,
         text: String::new(),
     }
 }

@@ -438,6 +438,7 @@ fn a_paused_rollout_is_reported_with_its_reason() {
         updated: 0,
         total: 1,
         promoted_in: None,
+        analysis: None,
         text: "update failed: it broke".to_owned(),
     });
     let events = printed("web:running", Intent::Up, &[paused], "");

@@ -6,8 +6,7 @@
 use std::time::Duration;
 
 use wharfie_model::notation::port;
-use wharfie_model::quantity::plural;
-use wharfie_model::service::{BackupHooks, Canary, ServiceMode, UpdatePolicy};
+use wharfie_model::service::{BackupHooks, ServiceMode, UpdatePolicy};
 use wharfie_syntax::value;
 
 use super::{Resolver, deploy};
@@ -149,48 +148,6 @@ impl Resolver<'_> {
             self.problems.error(node.span, title).set_help(help);
         }
         Some(hooks)
-    }
-
-    /// `canary: 1` or `canary: {replicas: 1, promote_after: 10m}`
-    fn canary(&mut self, service: &Node, settings: &Node) -> Option<Canary> {
-        let node = settings.get("canary")?;
-        for (name, entry) in node.entries() {
-            if !matches!(name, "replicas" | "promote_after") {
-                let title = format!("`canary` has no setting `{name}`");
-                let help = "the settings are `replicas` and `promote_after`";
-                self.problems.error(entry.key, title).set_help(help);
-            }
-        }
-        // Extension values are untyped.
-        let number = |node: &Node| node.as_str()?.parse().ok();
-        let replicas = match (node.as_map(), node.get("replicas")) {
-            (Some(_), None) => Some(1),
-            (Some(_), Some(replicas)) => number(replicas),
-            (None, _) => number(node),
-        };
-        let Some(replicas) = replicas else {
-            let title = "`canary` must be a number of containers";
-            let help = "write `canary: 1` or `canary: {replicas: 1, promote_after: 10m}`";
-            self.problems.error(node.span, title).set_help(help);
-            return None;
-        };
-        if let ServiceMode::Replicated { replicas: all } = deploy::mode(service)
-            && replicas >= all
-        {
-            let title = format!(
-                "`canary: {replicas}` has no effect: the service has {}",
-                plural(all, "container")
-            );
-            let help = "an update with canaries needs more containers than canaries: raise `deploy.replicas`";
-            self.problems
-                .warn(Rule::NoEffect, node.span, title)
-                .set_help(help);
-        }
-        let promote_after = self.policy_duration(node, "promote_after");
-        (replicas > 0).then_some(Canary {
-            replicas,
-            promote_after,
-        })
     }
 
     pub(super) fn policy_duration(&mut self, settings: &Node, key: &str) -> Option<Duration> {

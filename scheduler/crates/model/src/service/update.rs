@@ -8,6 +8,7 @@ use super::{
     AnonymousVolumes, Canary, FailureAction, Service, ServiceMode, ServiceSpec, UpdateConfig,
     UpdateOrder,
 };
+use crate::canary::CanaryAnalysis;
 use crate::container::MountSource;
 use crate::content_template::is_template;
 use crate::rollout::{MIN_RUN, PhaseStart, RolloutPhase, min_run};
@@ -84,9 +85,15 @@ impl Service {
         match self.rollout.phase {
             RolloutPhase::Paused | RolloutPhase::RollbackPaused => {
                 let (is_promoted, is_return) = (self.rollout.is_promoted, self.rollout.is_return);
+                // The version that was rolled back must not get most requests as the baseline.
+                let goes_back = self.rollout.is_rollback() && self.traffic_rules().is_some();
+                let step = self.rollout.analysis.as_ref().map(|it| it.step);
                 self.rollout
                     .enter(RolloutPhase::Updating, String::new(), start);
-                self.rollout.is_promoted = is_promoted;
+                self.rollout.is_promoted = is_promoted || goes_back;
+                self.rollout.analysis = (self.split_traffic().zip(step)).map(|(rules, step)| {
+                    Box::new(CanaryAnalysis::begin(self.version, rules, step, start.at))
+                });
                 self.rollout.is_return = is_return;
             }
             RolloutPhase::RolledBack => {

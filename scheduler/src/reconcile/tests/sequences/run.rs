@@ -166,6 +166,7 @@ impl Run {
                 dependents: Dependents::Restart,
             }),
             Action::Backup => self.back_up(),
+            Action::Request(errors) => self.fleet.request(3000, errors),
             Action::Crash(number) => {
                 self.observe(number, |status| status.state = TaskState::Failed)
             }
