@@ -36,6 +36,10 @@
 # The source of certificates for domains.
 #acme: {email: admin@example.org}
 
+# The load balancers in front of ports 80 and 443.
+#trusted-proxies: [192.0.2.0/24]
+#proxy-protocol: false
+
 # Information about this node for the scheduler.
 #labels: {disk: ssd}
 #node-generic-resources: [gpu=2]

@@ -129,6 +129,7 @@ fn config(options: DaemonOptions) -> Result<DaemonConfig, CliError> {
         address_pools: settings.address_pools,
         metrics: settings.metrics,
         readiness: settings.readiness,
+        trusted_proxies: settings.trusted_proxies,
         webhooks: settings.webhooks,
         mtu: settings.mtu,
         defaults,

@@ -19,6 +19,7 @@ mod overlay;
 mod placeholders;
 mod published;
 mod publisher;
+mod rules;
 mod trial;
 
 pub use dirty::DirtyNodes;
@@ -33,6 +34,7 @@ pub use placeholders::filled_container;
 pub(crate) use placeholders::filled_for_slot;
 pub use published::{Backend, ServedRoute, served_routes};
 pub(crate) use published::{ingress_networks, is_published};
+pub use rules::rule_problem;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -230,6 +230,9 @@ fn warnings(state: &State, service: &Service) -> Vec<String> {
         let failure = state.certificates.get(host)?.failure.as_ref()?;
         Some(format!("no new certificate for {host}: {}", failure.reason))
     });
+    let refusals = (service.spec.routes.iter()).filter_map(|route| {
+        Some(route.refusal(&crate::assignment::rule_problem(state, service, route)?))
+    });
     let rollback = (service.rollout.phase == RolloutPhase::RolledBack).then(|| {
         format!(
             "the last update was rolled back: {}",
@@ -240,6 +243,7 @@ fn warnings(state: &State, service: &Service) -> Vec<String> {
         .into_iter()
         .cloned()
         .chain(certificates)
+        .chain(refusals)
         .chain(rollback)
         .chain(service.failed_targets().filter_map(|(node, reason)| {
             let node = state.nodes.get(node)?.name();

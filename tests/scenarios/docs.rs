@@ -217,6 +217,11 @@ fn the_commands_about_operating_work() {
 }
 
 #[test]
+fn the_commands_about_ingress_rules_work() {
+    check_page("docs/how-to/ingress-rules.md");
+}
+
+#[test]
 fn the_commands_about_data_work() {
     check_page("docs/how-to/data.md");
 }

@@ -54,6 +54,7 @@ mod hosts;
 mod image_store;
 mod images;
 mod ingress;
+mod ingress_rules;
 mod lan;
 mod lifecycle;
 mod listeners;

@@ -11,6 +11,7 @@ use wharfie_compose::settings::{
 use wharfie_host::node_info::{self, GenericResources};
 use wharfie_model::container::ContainerDefaults;
 use wharfie_model::node::{AddressPool, NodeDescription};
+use wharfie_model::route_rules::TrustedProxies;
 use wharfie_sys::tls_files::RemoteAddress;
 
 /// A node's settings, named after dockerd's options.
@@ -44,6 +45,8 @@ pub struct DaemonConfig {
     pub metrics: MetricsSettings,
     /// The URL for load balancers in front of the node.
     pub readiness: Option<ReadinessSettings>,
+    /// The proxies and load balancers in front of the HTTP ingress.
+    pub trusted_proxies: TrustedProxies,
     pub webhooks: Vec<Webhook>,
     /// ACME settings for the certificates of domains.
     pub acme: AcmeConfig,

@@ -78,7 +78,8 @@ pub(super) async fn open_drivers(
         images,
         networks,
         dns: NameServers::new(exec_root).map_err(own_program)?,
-        http_ingress: IngressProcess::new(exec_root, root).map_err(own_program)?,
+        http_ingress: IngressProcess::new(exec_root, root, &config.trusted_proxies)
+            .map_err(own_program)?,
         volumes: Arc::new(Volumes::open(&root.join("volumes"))?),
         secrets: Arc::new(Secrets::new(exec_root)),
         clock,

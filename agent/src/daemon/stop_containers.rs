@@ -106,7 +106,12 @@ async fn running(containers: &Containers) -> Result<Vec<ContainerId>, RunError> 
 
 /// Removes everything that containers and services have set up on the host's network.
 async fn remove_networks(config: &DaemonConfig) -> Result<(), RunError> {
-    let ingress = IngressProcess::new(&config.exec_root, &config.data_root).map_err(own_program)?;
+    let ingress = IngressProcess::new(
+        &config.exec_root,
+        &config.data_root,
+        &config.trusted_proxies,
+    )
+    .map_err(own_program)?;
     // Without domains, the ingress process exits. Usually none is running.
     let _ = ingress.apply(&HttpIngress::default()).await;
     let networks = Networks::open(NetworksConfig {

@@ -83,6 +83,7 @@ pub(super) fn route(
             RouteTls::AcmeDns | RouteTls::Internal => HttpsPolicy::Required,
             RouteTls::Secrets { .. } => HttpsPolicy::Always,
         },
+        rules: None,
         backends,
         measured: None,
         canary: None,

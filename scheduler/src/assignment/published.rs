@@ -24,7 +24,7 @@ use wharfie_model::source_ranges::SourceRanges;
 use wharfie_model::task::{DesiredState, Task, TaskState};
 
 use super::overlay::{preserves_client_ip, spans_nodes};
-use super::{gateway_order, http, spec_of, trial};
+use super::{gateway_order, http, rules, spec_of, trial};
 use crate::reconcile::slot;
 use crate::state::State;
 
@@ -176,6 +176,7 @@ impl IngressService {
             let versions = served.containers.iter().map(|(it, _)| it.task.version);
             AssignedRoute {
                 protocol: protocol.unwrap_or(served.route.protocol),
+                rules: rules::assigned(state, service, served.route),
                 measured: service.is_measured().then(|| MeasuredRoute {
                     service: service.id.clone(),
                     version: versions.min().unwrap_or(service.version),
@@ -458,7 +459,11 @@ impl<'a> Backends<'a> {
                     (backend.spec.routes.is_empty() && targets.any(|port| Some(port) == route.port))
                         .then_some(route)
                 })?;
-            slot::is_serving(backend.task).then_some((*backend, own))
+            // A route that is going away must not lead to a new container past the new rules.
+            let is_covered = own.rules == route.rules || self.service.spec.routes.contains(route);
+            let fits = (is_covered || same_name.is_some())
+                && own.rules.passthrough == route.rules.passthrough;
+            (fits && slot::is_serving(backend.task)).then_some((*backend, own))
         };
         let mut containers: Vec<_> = self.all.iter().filter_map(with_own_route).collect();
         let tasks = containers.iter().map(|(it, _)| it.task);

@@ -52,6 +52,7 @@ impl ServiceDetails {
 
 fn url(route: &HttpRoute) -> String {
     let scheme = match route.tls {
+        RouteTls::Off if route.rules.passthrough => "https",
         RouteTls::Off => "http",
         RouteTls::Acme | RouteTls::AcmeDns | RouteTls::Internal | RouteTls::Secrets { .. } => {
             "https"

@@ -147,6 +147,7 @@ fn says_why_a_domain_has_no_certificate() {
         port: Some(80),
         protocol: BackendProtocol::Http,
         tls: RouteTls::Acme,
+        rules: Default::default(),
     };
     stack.services.get_mut("web").unwrap().routes = vec![route];
     let options = DeployOptions::default();

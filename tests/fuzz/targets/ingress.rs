@@ -4,9 +4,13 @@
 //!
 //! - is well formed, and has only one way of framing its body;
 //! - belongs to that server by its host and path, also if the server normalizes the path;
-//! - has the ingress's own `X-Forwarded-*` headers, and no hop-by-hop header of the client.
+//! - has the ingress's own `X-Forwarded-*` headers, and no hop-by-hop header of the client;
+//! - was not meant for a route whose rules refuse it.
+//!
+//! The same bytes also go to the parsers of PROXY headers, htpasswd files and URLs.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use http_body_util::{BodyExt as _, Empty};
 use hyper::body::{Bytes, Incoming};
@@ -18,9 +22,13 @@ use hyper_util::server::conn::auto::Builder;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc::{self, UnboundedSender};
-use wharfie_ingress::internal::serve_on_this_thread;
-use wharfie_model::assignment::{AssignedRoute, HttpIngress, HttpsPolicy};
+use wharfie_ingress::internal::{ProxyHeader, serve_on_this_thread};
+use wharfie_model::assignment::{AssignedRoute, AssignedRules, HttpIngress, HttpsPolicy};
+use wharfie_model::cluster::Secret;
+use wharfie_model::htpasswd;
 use wharfie_model::http_route::BackendProtocol;
+use wharfie_model::http_url::HttpUrl;
+use wharfie_model::route_rules::{RouteRules, TrustedProxies};
 
 use super::{Target, block_on, texts};
 
@@ -61,6 +69,14 @@ pub(super) const TARGET: Target = Target {
         "Forwarded: ",
         "Expect: 100-continue\r\n",
         "Cookie: a\r\n",
+        "/private",
+        "/PRIVATE",
+        "/short",
+        "Authorization: Basic ",
+        "Accept-Encoding: gzip;q=0.5\r\n",
+        "PROXY ",
+        "TCP6 ",
+        "UNKNOWN",
     ],
     needs_sandbox: true,
     mutants: 300,
@@ -72,6 +88,10 @@ const INGRESS: &str = "127.0.0.1:80";
 const ADMIN: &str = "127.0.0.1:81";
 /// The server of everything else.
 const PUBLIC: &str = "127.0.0.1:82";
+/// An ingress that trusts its client, and forwards nothing.
+const TRUSTING: &str = "127.0.0.1:83";
+/// No password has this hash.
+const USERS: &str = "ann:$2y$04$.....................................................";
 /// Each turn of the runtime moves the bytes one hop, so this many without an event mean the end.
 const QUIET_TURNS: usize = 24;
 
@@ -86,11 +106,31 @@ pub(super) fn routes() -> HttpIngress {
         stack: None,
         protocol: BackendProtocol::Http,
         https: HttpsPolicy::Never,
+        rules: None,
         backends: vec![backend.parse::<SocketAddr>().unwrap()],
         measured: None,
         canary: None,
     };
+    let with_rules = |path: &str, rules: RouteRules| AssignedRoute {
+        rules: Some(Arc::new(AssignedRules {
+            users: Some(Secret::new(USERS)),
+            ..AssignedRules::new(rules)
+        })),
+        ..route("app.test", path, PUBLIC)
+    };
+    let private = RouteRules {
+        basic_auth: Some("users".to_owned()),
+        ..RouteRules::default()
+    };
+    let short = RouteRules {
+        max_body_size: Some(4),
+        sticky: Some("a".to_owned()),
+        compress: true,
+        ..RouteRules::default()
+    };
     let routes = vec![
+        with_rules("/private", private),
+        with_rules("/short", short),
         route("app.test", "/", PUBLIC),
         route("app.test", "/admin", ADMIN),
         AssignedRoute {
@@ -116,6 +156,13 @@ fn seeds() -> Vec<Vec<u8>> {
         "PUT /%61 HTTP/1.1\r\nHost: app.test\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nx\r\n0\r\nA: b\r\n\r\n",
         "GET / HTTP/1.1\r\nHost: app.test\r\nConnection: upgrade, a\r\nUpgrade: websocket\r\nA: b\r\n\r\n",
         "POST http://grpc.test/a HTTP/1.1\r\nTE: trailers\r\nContent-Length: 1\r\n\r\nx",
+        "GET /private/a HTTP/1.1\r\nHost: app.test\r\nAuthorization: Basic YW5uOmE=\r\n\r\n",
+        "PUT /short HTTP/1.1\r\nHost: app.test\r\nCookie: a=1; b\r\nContent-Length: 4\r\n\r\nbody",
+        "GET / HTTP/1.1\r\nHost: app.test\r\nX-Forwarded-For: [::1]:5, 127.0.0.2\r\nX-Forwarded-Proto: https\r\n\r\n",
+        "PROXY TCP4 192.0.2.1 127.0.0.1 5 80\r\nGET /",
+        "\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0cfromtargportGET /",
+        "https://[::1]:8443/a?b",
+        USERS,
         "GET /a HTTP/1.1\r\nHost: secure.test\r\n\r\n",
         "GET /.well-known/acme-challenge/token HTTP/1.0\r\nHost: other.test\r\n\r\n",
     ]);
@@ -151,10 +198,27 @@ fn http2_request(host: &str) -> Vec<u8> {
 }
 
 fn check(input: &[u8]) {
+    check_parsers(input);
     for (server, request) in block_on(send(input)) {
         let request = request.unwrap();
         check_route(server, &request);
         check_headers(&request);
+    }
+}
+
+fn check_parsers(input: &[u8]) {
+    // The result must not depend on how the bytes arrive.
+    if let header @ ProxyHeader::Complete { len, .. } = ProxyHeader::parse(input) {
+        assert_eq!(ProxyHeader::parse(&input[..len]), header);
+        for end in 0..len {
+            assert_eq!(ProxyHeader::parse(&input[..end]), ProxyHeader::Incomplete);
+        }
+    }
+    for (user, hash) in htpasswd::parse(input).unwrap_or_default() {
+        assert!(!user.is_empty() && hash.len() == 60);
+    }
+    if let Ok(url) = String::from_utf8_lossy(input).parse::<HttpUrl>() {
+        assert_eq!(url.to_string().parse::<HttpUrl>(), Ok(url));
     }
 }
 
@@ -168,6 +232,17 @@ async fn send(input: &[u8]) -> Vec<Arrival> {
     tokio::spawn(async { serve_on_this_thread(listener, &routes()).await.unwrap() });
     let mut client = TcpStream::connect(INGRESS).await.unwrap();
     client.write_all(input).await.unwrap();
+    let trusting = HttpIngress {
+        trusted_proxies: TrustedProxies {
+            networks: vec!["127.0.0.0/8".parse().unwrap()],
+            proxy_protocol: input.starts_with(b"PROXY") || input.starts_with(b"\r\n\r\n"),
+        },
+        ..HttpIngress::default()
+    };
+    let listener = TcpListener::bind(TRUSTING).await.unwrap();
+    tokio::spawn(async move { serve_on_this_thread(listener, &trusting).await.unwrap() });
+    let mut proxy = TcpStream::connect(TRUSTING).await.unwrap();
+    proxy.write_all(input).await.unwrap();
     let (mut arrivals, mut quiet_turns) = (Vec::new(), 0);
     while quiet_turns < QUIET_TURNS {
         tokio::task::yield_now().await;
@@ -224,6 +299,8 @@ fn check_route(server: &str, request: &Parts) {
     for first in [path.split('/').nth(1), normalized.first().copied()] {
         let is_admin = host == "app.test" && first == Some("admin");
         assert_eq!(server == ADMIN, is_admin, "{request:?}");
+        let is_private = first.is_some_and(|it| it.eq_ignore_ascii_case("private"));
+        assert!(!(host == "app.test" && is_private), "{request:?}");
     }
 }
 

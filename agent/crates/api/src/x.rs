@@ -26,6 +26,7 @@ mod plan;
 mod pull_override;
 mod restored_workers;
 pub(crate) mod route;
+mod route_problems;
 mod route_requests;
 mod run;
 mod stack_actions;
@@ -54,10 +55,18 @@ async fn shut_down_host(context: &Context) -> ApiResult<Empty> {
 }
 
 /// `GET /x/stacks/{name}/why/{service}`
-fn why(context: &Context, stack: &str, service: &str) -> ApiResult<Json<Why>> {
+async fn why(context: &Context, stack: &str, service: &str) -> ApiResult<Json<Why>> {
     let state = context.state();
     match scheduler::why::of(&state, stack, service) {
-        Some(why) => Ok(Json(why)),
+        Some(mut why) => {
+            if let Some(service) = state.service_named(stack, service)
+                && service.has_routes()
+            {
+                let problems = route_problems::RouteProblems::read(context).await;
+                why.warnings.extend(problems.warnings(&state, service));
+            }
+            Ok(Json(why))
+        }
         None => Err(EngineError::NotFound(format!(
             "stack {stack} has no service {service}"
         ))),

@@ -24,16 +24,14 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version, header};
-use http_body_util::{Either, Full};
 use hyper::body::{Body, Frame, SizeHint};
 use jiff::Timestamp;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use wharfie_sys::listener::ConnectionPermit;
 
 use super::body::SharedBody;
-use super::http1::ContainerBody;
 use super::in_flight::Flight;
-use super::reply::Reply;
+use super::reply::{Reply, ReplyBody};
 use super::requests::RequestCounters;
 use super::table::Route;
 
@@ -230,7 +228,7 @@ impl Lines {
 
 /// A response body that counts the bytes sent to the client.
 pub(super) struct LoggedBody {
-    body: Either<ContainerBody, Full<Bytes>>,
+    body: ReplyBody,
     sent: u64,
     line: AccessLine,
     status: StatusCode,
@@ -283,6 +281,8 @@ impl Drop for LoggedBody {
 
 #[cfg(test)]
 mod tests {
+    use http_body_util::{Either, Full};
+
     use super::*;
 
     #[test]

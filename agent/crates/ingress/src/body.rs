@@ -11,6 +11,7 @@
 //! closed in the meantime, they would see an error instead of the response.
 
 use std::pin::Pin;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -36,6 +37,8 @@ pub(super) enum BodyError {
     Broken,
     #[error("the client has stopped sending the request body")]
     TimedOut,
+    #[error("the request body is too large")]
+    TooLarge,
 }
 
 /// A request body that the next attempt can reuse as long as no attempt has read from it, or all
@@ -59,6 +62,8 @@ struct Shared {
     /// Whether this is HTTP/2, where the end of a response tells the client to stop sending.
     is_http2: bool,
     max_pause: Option<Duration>,
+    max_bytes: AtomicU64,
+    received_bytes: AtomicU64,
     error: OnceLock<BodyError>,
 }
 
@@ -99,6 +104,8 @@ impl SharedBody {
                 source: Mutex::new(source),
                 is_http2,
                 max_pause,
+                max_bytes: AtomicU64::new(u64::MAX),
+                received_bytes: AtomicU64::new(0),
                 error: OnceLock::new(),
             };
             Self::sharing(has_content.then(|| Arc::new(shared)))
@@ -142,6 +149,29 @@ impl SharedBody {
         if let Some(mut source) = self.source() {
             source.recording = None;
         }
+    }
+
+    /// Makes the body fail after `max_bytes`. Returns `false` if it is already known to be longer.
+    pub(super) fn limit(&self, max_bytes: u64) -> bool {
+        let Some(shared) = &self.shared else {
+            return true;
+        };
+        shared.max_bytes.store(max_bytes, Ordering::Relaxed);
+        let source = shared.source.lock();
+        let announced = source.body.as_ref().map_or(0, |it| it.size_hint().lower());
+        announced.saturating_add(shared.received_bytes.load(Ordering::Relaxed)) <= max_bytes
+    }
+
+    /// Counts a frame, and fails if the body is too long. The rest of it is still drained.
+    fn count(&self, frame: Frame<Bytes>) -> Result<Frame<Bytes>, BodyError> {
+        if let (Some(shared), Some(data)) = (&self.shared, frame.data_ref()) {
+            let len = data.len() as u64;
+            let total = shared.received_bytes.fetch_add(len, Ordering::Relaxed) + len;
+            if total > shared.max_bytes.load(Ordering::Relaxed) {
+                return Err(*shared.error.get_or_init(|| BodyError::TooLarge));
+            }
+        }
+        Ok(frame)
     }
 
     /// Returns the client error that an attempt encountered, if any.
@@ -242,7 +272,10 @@ impl Body for SharedBody {
             return Poll::Ready(Some(Err(self.fail(BodyError::TimedOut))));
         };
         self.pause = None;
-        Poll::Ready(frame.map(|frame| frame.map_err(|_| self.fail(BodyError::Broken))))
+        Poll::Ready(frame.map(|frame| match frame {
+            Ok(frame) => self.count(frame),
+            Err(_) => Err(self.fail(BodyError::Broken)),
+        }))
     }
 
     fn is_end_stream(&self) -> bool {

@@ -9,12 +9,26 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
+
+/// More than the longest PROXY header, or the longest first message of TLS.
+const MAX_READ_AHEAD_BYTES: usize = 66 << 10;
 
 pub(super) struct ClientStream {
     pub(super) stream: TcpStream,
     pub(super) reset: Reset,
+    /// What has been read ahead. Readers get it first.
+    pub(super) unread: Vec<u8>,
+}
+
+impl ClientStream {
+    /// Appends to [`Self::unread`]. Returns `None` if nothing more can be read.
+    pub(super) async fn read_ahead(&mut self) -> Option<()> {
+        self.unread.reserve(2048);
+        let len = self.stream.read_buf(&mut self.unread).await.ok()?;
+        (len > 0 && self.unread.len() <= MAX_READ_AHEAD_BYTES).then_some(())
+    }
 }
 
 /// Whether a connection is reset when it is dropped.
@@ -43,6 +57,12 @@ impl AsyncRead for ClientStream {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if !self.unread.is_empty() {
+            let len = self.unread.len().min(buffer.remaining());
+            buffer.put_slice(&self.unread[..len]);
+            self.unread = self.unread[len..].to_vec();
+            return Poll::Ready(Ok(()));
+        }
         Pin::new(&mut self.stream).poll_read(context, buffer)
     }
 }

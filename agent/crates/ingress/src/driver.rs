@@ -8,16 +8,18 @@ use std::time::Duration;
 
 use thiserror::Error;
 use tokio::io::AsyncReadExt as _;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Notify};
 use tokio::task::JoinHandle;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tracing::warn;
 use wharfie_model::assignment::HttpIngress;
 use wharfie_model::load::LoadReport;
+use wharfie_model::route_rules::TrustedProxies;
 use wharfie_sys::companion::{self, Companion};
 use wharfie_sys::tasks;
 
-use super::control::{Applied, Request};
+use super::control::{Applied, Request, RouteProblem};
+use super::lookup::{self, Lookups};
 use super::{NAME, ServiceRequests};
 
 /// An error that makes this host's ingress process unusable.
@@ -34,7 +36,9 @@ pub struct IngressProcess {
     companion: Companion,
     log_directory: PathBuf,
     program: String,
+    trusted_proxies: TrustedProxies,
     state: Mutex<IngressState>,
+    needs_lookups: Notify,
 }
 
 #[derive(Default)]
@@ -51,7 +55,11 @@ impl IngressProcess {
     /// # Errors
     ///
     /// Fails if the program's own executable cannot be read.
-    pub fn new(exec_root: &Path, data_root: &Path) -> io::Result<Arc<Self>> {
+    pub fn new(
+        exec_root: &Path,
+        data_root: &Path,
+        trusted_proxies: &TrustedProxies,
+    ) -> io::Result<Arc<Self>> {
         let log_directory = data_root.join("ingress");
         let program = companion::own_program()?;
         let companion = Companion {
@@ -63,7 +71,9 @@ impl IngressProcess {
             companion,
             log_directory,
             program,
+            trusted_proxies: trusted_proxies.clone(),
             state: Mutex::default(),
+            needs_lookups: Notify::new(),
         }))
     }
 
@@ -100,7 +110,12 @@ impl IngressProcess {
             }
             if !is_watched {
                 let ingress = self.clone();
-                state.watcher = Some(tasks::spawn(async move { ingress.watch().await }));
+                state.watcher = Some(tasks::spawn(async move {
+                    tokio::select! {
+                        () = ingress.clone().watch() => {}
+                        () = ingress.locate_auth_servers() => {}
+                    }
+                }));
             }
         }
         state.applied = Some(wanted.clone());
@@ -142,6 +157,31 @@ impl IngressProcess {
         reply.await.is_some()
     }
 
+    /// Returns the routes whose rules fail on this node, or none if the process does not respond
+    /// within `limit`.
+    pub async fn route_problems(&self, limit: Duration) -> Vec<RouteProblem> {
+        let request = Request::ListRouteProblems;
+        let problems = self.companion.try_request(&request, limit).await;
+        problems.unwrap_or_default()
+    }
+
+    /// Keeps the addresses of the auth servers up to date. A slow name server delays no other change.
+    async fn locate_auth_servers(&self) {
+        loop {
+            let urls = self.state.lock().await.applied.as_ref().map(lookup::urls);
+            let Some(urls) = urls.filter(|urls| !urls.is_empty()) else {
+                self.needs_lookups.notified().await;
+                continue;
+            };
+            let lookups = Lookups::of(urls).await;
+            let lifetime = lookups.lifetime();
+            // A process that misses the message gets the next one.
+            let request = Request::Locate(lookups);
+            let _: Option<()> = self.companion.try_request(&request, lifetime).await;
+            let _ = timeout(lifetime, self.needs_lookups.notified()).await;
+        }
+    }
+
     async fn start_and_configure(&self, wanted: &HttpIngress) -> Result<Applied, IngressError> {
         if let Ok(applied) = self.configure(wanted).await
             && applied.program == self.program
@@ -163,8 +203,15 @@ impl IngressProcess {
     }
 
     async fn configure(&self, wanted: &HttpIngress) -> io::Result<Applied> {
-        let request = Request::Configure(Box::new(wanted.clone()));
-        self.companion.request(&request).await
+        let request = Request::Configure(Box::new(HttpIngress {
+            trusted_proxies: self.trusted_proxies.clone(),
+            ..wanted.clone()
+        }));
+        let applied: Applied = self.companion.request(&request).await?;
+        if applied.needs_lookups {
+            self.needs_lookups.notify_one();
+        }
+        Ok(applied)
     }
 
     /// Waits for the process to exit, and restarts it.

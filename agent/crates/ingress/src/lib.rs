@@ -20,6 +20,10 @@
 //! | [`table`] | which service a request belongs to (pure) |
 //! | [`proxy`], [`framing`], [`headers`], [`body`] | forwards a request |
 //! | [`retry`], [`backend`], [`ejection`] | chooses a container, and another one if it fails |
+//! | [`rules`], [`admission`], [`compression`] | a route's rules, and their effect on a request and its response |
+//! | [`forward_auth`], [`lookup`] | asks an auth server; finds one outside the stack |
+//! | [`trusted_proxies`], [`proxy_protocol`] | who the client behind a load balancer is |
+//! | [`passthrough`] | TLS that the containers terminate |
 //! | [`reply`] | the responses that the ingress sends itself |
 //! | [`connection`], [`http1`], [`http2`] | connections to containers |
 //! | [`tls`], [`certificate`] | selects the certificate; reads and ranks certificates |
@@ -50,32 +54,41 @@
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
 
 mod access_log;
+mod admission;
 mod backend;
 mod body;
 mod certificate;
 mod client_stream;
+mod compression;
 mod connection;
 mod control;
 mod driver;
 mod ejection;
+mod forward_auth;
 mod framing;
 mod headers;
 mod http1;
 mod http2;
 mod in_flight;
+mod lookup;
 mod meter;
+mod passthrough;
 mod privileges;
 mod process;
 mod proxy;
+mod proxy_protocol;
 mod reply;
 mod requests;
 mod retry;
+mod rules;
 mod server;
 mod split;
 mod table;
 mod tls;
+mod trusted_proxies;
 
 pub use certificate::{CertificateError, is_for_other_hosts, preference};
+pub use control::RouteProblem;
 pub use driver::{IngressError, IngressProcess};
 pub use privileges::Confine;
 pub use process::run;
@@ -84,6 +97,7 @@ pub use requests::{DURATION_BOUNDS, ServiceRequests};
 /// What the targets in `tests/fuzz` call. No other crate should use it.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::proxy_protocol::ProxyHeader;
     pub use crate::server::serve_on_this_thread;
 }
 

@@ -31,6 +31,7 @@ use super::backend::Backends;
 use super::control::{Applied, Request};
 use super::privileges::{self, Confine};
 use super::requests::RequestCounters;
+use super::rules::auth_server::AuthServer;
 use super::server::Servers;
 use super::table::RouteTable;
 
@@ -82,7 +83,7 @@ async fn serve(
     let mut ports = take_over(socket).await;
     let control = companion::listen(socket)?;
     privileges::drop_all(log_directory, confine)?;
-    let (table_tx, table_rx) = watch::channel(Arc::default());
+    let (table_tx, table_rx) = watch::channel(Arc::<RouteTable>::default());
     let (upgraded_tx, mut upgraded_rx) = mpsc::channel(1);
     let requests = Arc::new(RequestCounters::default());
     let access_log = AccessLog::open(Path::new("."), requests.clone())?;
@@ -103,7 +104,7 @@ async fn serve(
         };
         match received {
             Some((mut stream, Request::Configure(http))) => {
-                let (table, mut problems) = RouteTable::new(&http, &mut backends);
+                let (table, mut problems) = table_rx.borrow().successor(&http, &mut backends);
                 let is_over = table.is_empty();
                 let table = Arc::new(table);
                 table_tx.send_replace(table.clone());
@@ -117,7 +118,12 @@ async fn serve(
                     problems.extend(listen(&mut ports, &servers));
                 }
                 let program = program.clone();
-                let applied = Applied { program, problems };
+                let needs_lookups = table.auth_servers().any(AuthServer::needs_location);
+                let applied = Applied {
+                    program,
+                    problems,
+                    needs_lookups,
+                };
                 // The node may have exited in the meantime.
                 let _ = companion::reply(&mut stream, &applied).await;
                 if is_over {
@@ -138,6 +144,14 @@ async fn serve(
             }
             Some((stream, Request::AwaitWaiting)) => {
                 tasks::spawn(reply_after(backends.gauges.alarm(), stream));
+            }
+            Some((mut stream, Request::Locate(lookups))) => {
+                lookups.tell(table_rx.borrow().auth_servers());
+                let _ = companion::reply(&mut stream, &()).await;
+            }
+            Some((mut stream, Request::ListRouteProblems)) => {
+                let problems = table_rx.borrow().route_problems();
+                let _ = companion::reply(&mut stream, &problems).await;
             }
             Some((stream, Request::Watch)) => watchers.push(stream),
             None => {}

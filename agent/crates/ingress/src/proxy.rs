@@ -12,14 +12,14 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::header::{self, HeaderValue};
+use http::header::{self, HeaderMap, HeaderValue};
 use http::uri::PathAndQuery;
 use http::{Method, Request, Response, StatusCode, Uri, Version};
 use http_body_util::Either;
 use hyper::body::Incoming;
-use hyper::upgrade::{OnUpgrade, Upgraded};
+use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncWriteExt as _, copy, split};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, copy, split};
 use tokio::sync::{mpsc, watch};
 use wharfie_model::http_route::BackendProtocol;
 use wharfie_sys::listener::ConnectionPermit;
@@ -27,15 +27,19 @@ use wharfie_sys::tasks;
 
 use super::access_log::{AccessLine, AccessLog, LoggedBody};
 use super::body::SharedBody;
+use super::forward_auth::Services;
 use super::http1::ContainerBody;
 use super::in_flight::Flight;
-use super::reply::{Reply, redirect, text, unknown};
+use super::reply::{Reply, is_outdated, outdated, redirect, text, unknown};
 use super::retry::{self, Clients, Outgoing};
 use super::table::{Route, RouteTable, host_name};
-use super::{framing, headers};
+use super::trusted_proxies::{self, Client, Peer};
+use super::{admission, framing, headers};
 
 /// The longest pause in the body of a request.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
+/// How often the rules may change while one request waits.
+const MAX_ADMISSIONS: usize = 4;
 
 /// The connection that a request came on.
 #[derive(Debug)]
@@ -45,19 +49,47 @@ pub(super) struct Origin {
     address: HeaderValue,
     /// `http` or `https`.
     scheme: &'static str,
+    /// Whether the connection's `X-Forwarded-*` headers are believed.
+    is_proxy: bool,
     /// The connection permit, shared with the task of an upgraded connection.
     permit: Arc<ConnectionPermit>,
 }
 
 impl Origin {
-    pub(super) fn new(client: IpAddr, scheme: &'static str, permit: ConnectionPermit) -> Self {
-        let address = HeaderValue::try_from(client.to_canonical().to_string());
+    pub(super) fn new(peer: Peer, scheme: &'static str, permit: ConnectionPermit) -> Self {
+        Self::sharing(peer, scheme, Arc::new(permit))
+    }
+
+    fn sharing(peer: Peer, scheme: &'static str, permit: Arc<ConnectionPermit>) -> Self {
+        let client = peer.address.to_canonical();
+        let address = HeaderValue::try_from(client.to_string());
         Self {
             client,
             address: address.unwrap_or_else(|_| HeaderValue::from_static("unknown")),
             scheme,
-            permit: Arc::new(permit),
+            is_proxy: peer.is_proxy,
+            permit,
         }
+    }
+
+    fn sender(&self) -> Client {
+        Client {
+            address: self.client,
+            scheme: self.scheme,
+        }
+    }
+
+    /// Returns the origin of one request of a proxy, or `None` if the proxy names no valid client.
+    fn behind_proxy(&self, headers: &HeaderMap, table: &RouteTable) -> Option<Self> {
+        // The node's settings may have changed since the connection was opened.
+        let is_proxy = table.trusted_proxies.contains(self.client);
+        let Client { address, scheme } = if is_proxy {
+            trusted_proxies::client_of(self.sender(), headers, &table.trusted_proxies)?
+        } else {
+            self.sender()
+        };
+        let peer = Peer { address, is_proxy };
+        Some(Self::sharing(peer, scheme, self.permit.clone()))
     }
 }
 
@@ -83,6 +115,10 @@ impl Proxy {
         }
     }
 
+    pub(super) fn table(&self) -> &watch::Receiver<Arc<RouteTable>> {
+        &self.table
+    }
+
     /// Closes connections to containers that have left the routes.
     pub(super) fn forget_others(&self, table: &RouteTable) {
         self.clients.forget_others(table);
@@ -93,6 +129,12 @@ impl Proxy {
         request: Request<Incoming>,
         origin: &Origin,
     ) -> Response<LoggedBody> {
+        let forwarded =
+            (origin.is_proxy).then(|| origin.behind_proxy(request.headers(), &self.table.borrow()));
+        let origin = forwarded
+            .as_ref()
+            .and_then(Option::as_ref)
+            .unwrap_or(origin);
         let authority = framing::check(&request);
         let route = authority
             .as_ref()
@@ -113,6 +155,10 @@ impl Proxy {
         }
         let rest = request.body().again();
         let (reply, backend) = match authority {
+            Ok(_) if matches!(forwarded, Some(None)) => {
+                let reason = "the proxy's X-Forwarded-For header has no valid address";
+                (text(StatusCode::BAD_REQUEST, reason), None)
+            }
             Ok(authority) => self.dispatch(request, authority.as_str(), origin).await,
             Err(error) => (text(error.status(), error.to_string()), None),
         };
@@ -145,8 +191,7 @@ impl Proxy {
             return (reply, None);
         }
         let Ok(route) = table.route_of(&host, path) else {
-            let reason =
-                "the path is ambiguous: send it without `..`, `//` or percent-encoded letters";
+            let reason = "the path is ambiguous: send it without `..`, `//` or percent-encoded letters, and in the case of its route";
             return (text(StatusCode::BAD_REQUEST, reason), None);
         };
         match route {
@@ -154,7 +199,7 @@ impl Proxy {
             Some(route) if origin.scheme == "http" && table.redirects(&host, route) => {
                 (redirect(&host, request.uri()), None)
             }
-            Some(_) => self.forward(request, authority, origin).await,
+            Some(route) => self.forward(request, authority, origin, route).await,
         }
     }
 
@@ -163,6 +208,7 @@ impl Proxy {
         mut request: Request<SharedBody>,
         authority: &str,
         origin: &Origin,
+        route: &Route,
     ) -> (Reply, Option<SocketAddr>) {
         let upgrade = hyper::upgrade::on(&mut request);
         let (mut parts, body) = request.into_parts();
@@ -175,12 +221,15 @@ impl Proxy {
         if let Ok(host) = HeaderValue::from_str(authority) {
             parts.headers.insert(header::HOST, host);
         }
+        let believed = (origin.is_proxy).then(|| trusted_proxies::believed(&parts.headers));
         headers::set_forwarded(&mut parts.headers, &origin.address, origin.scheme);
+        for (name, value) in believed.into_iter().flatten() {
+            parts.headers.insert(name, value);
+        }
         headers::join_cookies(&mut parts.headers);
         let upgrade = protocol.map(|protocol| {
             headers::set_upgrade(&mut parts.headers, protocol);
-            let route = self.route_of(authority, &parts.uri);
-            (upgrade, route.as_deref().and_then(Route::enter))
+            (upgrade, route.enter())
         });
         let (host, uri) = (host_name(authority), parts.uri.clone());
         let outgoing = Outgoing {
@@ -191,13 +240,63 @@ impl Proxy {
             body,
             takes_trailers,
             is_upgrade: upgrade.is_some(),
+            rules: None,
         };
-        let (response, backend) = self.clients.send(&outgoing).await;
-        outgoing.body.stop_recording();
-        match response {
-            Ok(response) => (self.pass_on(response, upgrade, origin), backend),
-            Err(reply) => (reply, backend),
+        if route.rules.is_none() {
+            let (response, backend) = self.clients.send(&outgoing).await;
+            if !response.as_ref().is_err_and(is_outdated) {
+                outgoing.body.stop_recording();
+                return match response {
+                    Ok(response) => (self.pass_on(response, upgrade, origin), backend),
+                    Err(reply) => (reply, backend),
+                };
+            }
         }
+        // The box keeps the rules out of the future that all other requests carry.
+        Box::pin(self.forward_by_rules(&outgoing, upgrade, origin)).await
+    }
+
+    /// Applies the route's rules, and applies them again if they change before a container has the request.
+    async fn forward_by_rules(
+        &self,
+        original: &Outgoing<'_>,
+        upgrade: Option<(OnUpgrade, Option<Flight>)>,
+        origin: &Origin,
+    ) -> (Reply, Option<SocketAddr>) {
+        let (host, client) = (original.host, origin.sender());
+        let services = Services {
+            clients: &self.clients,
+            table: &self.table,
+        };
+        for _ in 0..MAX_ADMISSIONS {
+            let table = self.table.borrow().clone();
+            let route = table.route_of(host, original.path).ok().flatten();
+            let Some(route) =
+                route.filter(|it| client.scheme == "https" || !table.redirects(host, it))
+            else {
+                break;
+            };
+            let mut request = Outgoing {
+                parts: original.parts.clone(),
+                body: original.body.again(),
+                rules: route.rules.as_ref(),
+                ..*original
+            };
+            let admitted = admission::admit(route, &mut request, client, services).await;
+            let (response, backend) = match admitted {
+                Ok(()) => self.clients.send(&request).await,
+                Err(reply) => (Err(reply), None),
+            };
+            let (reply, responder) = match response {
+                Ok(response) => (self.pass_on(response, upgrade, origin), backend),
+                Err(reply) if is_outdated(&reply) => continue,
+                Err(reply) => (reply, None),
+            };
+            request.body.stop_recording();
+            let reply = admission::finish(route, &request.parts, client, reply, responder);
+            return (reply, backend);
+        }
+        (outdated(), None)
     }
 
     /// Forwards the container's response. If it upgrades the protocol, as for WebSockets, the two
@@ -229,13 +328,13 @@ impl Proxy {
             });
             headers::set_upgrade(response.headers_mut(), protocol);
         }
-        response.map(Either::Left)
+        response.map(|body| Either::Left(Either::Left(body)))
     }
 }
 
 /// Copies between client and container until the container closes its side. A client may close its
 /// own side earlier and keep reading.
-async fn join(client: TokioIo<Upgraded>, server: TokioIo<Upgraded>) {
+pub(super) async fn join(client: impl AsyncRead + AsyncWrite, server: impl AsyncRead + AsyncWrite) {
     let (mut from_client, mut to_client) = split(client);
     let (mut from_server, mut to_server) = split(server);
     let upload = async {

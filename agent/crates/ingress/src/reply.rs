@@ -7,11 +7,17 @@ use http::{Response, StatusCode, Uri};
 use http_body_util::{Either, Full};
 
 use super::body::BodyError;
+use super::compression::CompressedBody;
 use super::http1::ContainerBody;
 use super::table::Route;
 
 /// A response from a container or from the ingress itself.
-pub(super) type Reply = Response<Either<ContainerBody, Full<Bytes>>>;
+pub(super) type Reply = Response<ReplyBody>;
+pub(super) type ReplyBody = Either<Either<ContainerBody, CompressedBody>, Full<Bytes>>;
+
+/// Marks the response to a request that has waited while the rules of its route changed.
+#[derive(Clone, Copy)]
+struct Outdated;
 
 pub(super) fn text(status: StatusCode, text: impl Into<String>) -> Reply {
     let mut line = text.into();
@@ -35,6 +41,7 @@ pub(super) fn text(status: StatusCode, text: impl Into<String>) -> Reply {
 pub(super) fn bad_body(error: BodyError) -> Reply {
     let status = match error {
         BodyError::Broken => StatusCode::BAD_REQUEST,
+        BodyError::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
         BodyError::TimedOut => StatusCode::REQUEST_TIMEOUT,
     };
     text(status, error.to_string())
@@ -63,6 +70,20 @@ pub(super) fn unavailable(route: &Route) -> Reply {
             backend.address.port()
         ),
     };
+    retry_later(reason)
+}
+
+pub(super) fn outdated() -> Reply {
+    let mut reply = retry_later("the rules of this route have just changed");
+    reply.extensions_mut().insert(Outdated);
+    reply
+}
+
+pub(super) fn is_outdated(reply: &Reply) -> bool {
+    reply.extensions().get::<Outdated>().is_some()
+}
+
+pub(super) fn retry_later(reason: impl Into<String>) -> Reply {
     let mut reply = text(StatusCode::SERVICE_UNAVAILABLE, reason);
     let headers = reply.headers_mut();
     headers.insert(header::RETRY_AFTER, HeaderValue::from_static("5"));

@@ -22,7 +22,7 @@ use tokio::time::{Instant, timeout};
 use wharfie_model::assignment::PeerState;
 use wharfie_model::http_route::BackendProtocol;
 
-use super::backend::Backend;
+use super::backend::{Backend, Pool};
 use super::body::SharedBody;
 use super::connection::RequestError;
 use super::ejection::Failure;
@@ -31,7 +31,8 @@ use super::http1::{self, ContainerBody, Http1Client};
 use super::http2::{self, Http2Client};
 use super::in_flight::Gauge;
 use super::meter::{Measurement, Meter};
-use super::reply::{Reply, bad_body, broken_off, unavailable, unknown};
+use super::reply::{Reply, bad_body, broken_off, outdated, unavailable, unknown};
+use super::rules::Rules;
 use super::split::Target;
 use super::table::{Route, RouteTable};
 
@@ -52,6 +53,8 @@ pub(super) struct Outgoing<'a> {
     pub(super) body: SharedBody,
     pub(super) takes_trailers: bool,
     pub(super) is_upgrade: bool,
+    /// The rules that have admitted the request.
+    pub(super) rules: Option<&'a Arc<Rules>>,
 }
 
 /// The connections of one thread to the containers.
@@ -188,10 +191,15 @@ impl Clients {
             let Some(route) = current.route(request.host, request.path) else {
                 return Err(unknown(request.host));
             };
+            if route.rules.as_ref().map(Arc::as_ptr) != request.rules.map(Arc::as_ptr) {
+                return Err(outdated());
+            }
             let backend = if tried.has_begun {
                 tried.next_backend(route)
             } else {
-                tried.first_backend(route, &request.parts.headers)
+                let headers = &request.parts.headers;
+                (tried.sticky_backend(route, headers))
+                    .or_else(|| tried.first_backend(route, headers))
             };
             if let Some(backend) = backend {
                 return Ok((backend, route.protocol));
@@ -221,6 +229,23 @@ impl Clients {
 }
 
 impl Tried {
+    /// Returns the container that the client's cookie names, and starts to measure the request. The
+    /// cookie overrides the canaries' share, unless they have none, but not a request for them.
+    fn sticky_backend(&mut self, route: &Route, headers: &HeaderMap) -> Option<Arc<Backend>> {
+        let sticky = route.rules.as_ref()?.sticky.as_ref()?;
+        let in_pool = |pool: &Pool| sticky.backend(headers, pool);
+        let stable = || Some((in_pool(&route.pool)?, route.meter.as_ref()));
+        let (backend, meter) = match &route.canaries {
+            Some(canaries) if canaries.is_requested(headers) => (in_pool(&canaries.pool)?, None),
+            Some(canaries) if canaries.has_share() => {
+                stable().or_else(|| Some((in_pool(&canaries.pool)?, canaries.meter.as_ref())))?
+            }
+            _ => stable()?,
+        };
+        (self.has_begun, self.measurement) = (true, meter.map(Meter::start));
+        Some(backend)
+    }
+
     /// Assigns the request to a version, and starts to measure it.
     fn first_backend(&mut self, route: &Route, headers: &HeaderMap) -> Option<Arc<Backend>> {
         let canaries = route.canaries.as_ref();

@@ -41,7 +41,8 @@ use super::client_stream::{ClientStream, Reset};
 use super::headers::MAX_HEADERS;
 use super::proxy::{Origin, Proxy};
 use super::table::RouteTable;
-use super::tls;
+use super::trusted_proxies::Peer;
+use super::{passthrough, proxy_protocol, tls};
 
 /// Limit on client connections plus requests on HTTP/2 connections. An idle connection takes about
 /// 15 KB.
@@ -199,11 +200,27 @@ impl Server {
         draining: Draining,
     ) {
         let reset = Reset::default();
-        let stream = ClientStream {
+        let mut stream = ClientStream {
             stream,
             reset: reset.clone(),
+            unread: Vec::new(),
+        };
+        let Some(client) = self.peer(&mut stream, client).await else {
+            return;
         };
         if is_tls {
+            let table = self.proxy.table();
+            let has_passthrough = table.borrow().has_passthrough;
+            if has_passthrough {
+                let name = Box::pin(passthrough::server_name(&mut stream));
+                let Ok(name) = timeout(HEAD_TIMEOUT, name).await else {
+                    return;
+                };
+                if let Some(host) = name.filter(|it| table.borrow().passthrough(it).is_some()) {
+                    let relay = passthrough::relay(stream, &host, client.address, table.clone());
+                    return Box::pin(relay).await;
+                }
+            }
             let accepted = timeout(HEAD_TIMEOUT, self.tls.accept(stream)).await;
             if let Ok(Ok(stream)) = accepted
                 // A CA needs only the handshake.
@@ -218,6 +235,22 @@ impl Server {
             self.serve_http(TokioIo::new(stream), origin, reset, draining)
                 .await;
         }
+    }
+
+    /// Reads the PROXY header, if the connection must have one. Returns `None` if it has not.
+    async fn peer(&self, stream: &mut ClientStream, address: IpAddr) -> Option<Peer> {
+        let table = self.proxy.table().borrow().clone();
+        let trusted = &table.trusted_proxies;
+        let is_proxy = trusted.contains(address);
+        if !(is_proxy && trusted.proxy_protocol) {
+            return Some(Peer { address, is_proxy });
+        }
+        let client = timeout(HEAD_TIMEOUT, proxy_protocol::read(stream)).await;
+        let client = client.ok()??;
+        Some(Peer {
+            address: client.unwrap_or(address),
+            is_proxy: client.is_some_and(|client| trusted.contains(client)),
+        })
     }
 
     async fn serve_http<S>(
@@ -366,6 +399,7 @@ mod tests {
             stack: None,
             protocol: BackendProtocol::Http,
             https: HttpsPolicy::Never,
+            rules: None,
             backends: vec![listener.local_addr().unwrap()],
             measured: None,
             canary: None,

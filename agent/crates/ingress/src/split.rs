@@ -88,7 +88,11 @@ impl Canaries {
         }
     }
 
-    fn is_requested(&self, headers: &HeaderMap) -> bool {
+    pub(super) fn has_share(&self) -> bool {
+        self.rules.share != Share::NONE
+    }
+
+    pub(super) fn is_requested(&self, headers: &HeaderMap) -> bool {
         let has_header = |(name, value): &(String, String)| {
             let mut values = headers.get_all(name.as_str()).iter();
             values.any(|it| it.as_bytes() == value.as_bytes())

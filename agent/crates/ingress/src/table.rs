@@ -2,6 +2,8 @@
 //!
 //! An exact domain takes precedence over `*.example.com`, and the longest path wins.
 
+mod rules;
+
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,12 +12,14 @@ use std::time::Duration;
 use rustls::sign::CertifiedKey;
 use wharfie_model::assignment::{AssignedRoute, HttpIngress, HttpsPolicy};
 use wharfie_model::http_route::{BackendProtocol, wildcard};
+use wharfie_model::route_rules::{RouteRules, TrustedProxies};
 use wharfie_sys::error_chain::ErrorChain;
 
 use super::backend::{Backends, Pool};
 use super::certificate::{certified_key, challenge_key, preference};
 use super::in_flight::{Flight, Gauge};
 use super::meter::Meter;
+use super::rules::Rules;
 use super::split::{Canaries, stable_backends};
 
 #[derive(Debug, Default)]
@@ -26,6 +30,10 @@ pub(super) struct RouteTable {
     challenges: BTreeMap<String, String>,
     /// Certificates that respond to a CA's challenge, keyed by host.
     challenge_certificates: HashMap<String, Arc<CertifiedKey>>,
+    pub(super) trusted_proxies: TrustedProxies,
+    /// These spare all other tables the work.
+    pub(super) has_passthrough: bool,
+    has_protected_paths: bool,
 }
 
 /// The containers for a domain and path.
@@ -45,6 +53,7 @@ pub(super) struct Route {
     /// How long a request waits for a container, if the service may be asleep.
     pub(super) wake_timeout: Option<Duration>,
     pub(super) protocol: BackendProtocol,
+    pub(super) rules: Option<Arc<Rules>>,
     path: String,
     https: HttpsPolicy,
 }
@@ -52,13 +61,29 @@ pub(super) struct Route {
 impl RouteTable {
     /// Builds the table. Also returns the problems with invalid certificates, which are skipped.
     pub(super) fn new(http: &HttpIngress, backends: &mut Backends) -> (Self, Vec<String>) {
+        Self::default().successor(http, backends)
+    }
+
+    /// Like [`Self::new`], but keeps the [`Rules`] that have not changed.
+    pub(super) fn successor(
+        &self,
+        http: &HttpIngress,
+        backends: &mut Backends,
+    ) -> (Self, Vec<String>) {
         let mut table = Self {
             challenges: http.challenges.clone(),
+            trusted_proxies: http.trusted_proxies.clone(),
             ..Self::default()
         };
         for route in &http.routes {
             let routes = table.routes.entry(route.host.clone()).or_default();
-            routes.push(Arc::new(Route::new(route, backends)));
+            let earlier = self.rules_of(&route.host, &route.path);
+            let rules = route.rules.as_ref().map(|it| Rules::new(it, earlier));
+            let route = Route::new(route, rules, backends);
+            table.has_passthrough |= route.has(|it| it.passthrough);
+            table.has_protected_paths |=
+                route.path != "/" && route.has(RouteRules::restricts_access);
+            routes.push(Arc::new(route));
         }
         for routes in table.routes.values_mut() {
             routes.sort_by_key(|route| std::cmp::Reverse(route.path.len()));
@@ -117,6 +142,9 @@ impl RouteTable {
         path: &str,
     ) -> Result<Option<&Arc<Route>>, AmbiguousPath> {
         let route = self.route(host, path);
+        if self.evades_by_case(host, path, route) {
+            return Err(AmbiguousPath);
+        }
         if is_plain(path) || !self.has_paths(host) {
             return Ok(route);
         }
@@ -125,19 +153,22 @@ impl RouteTable {
             .strip_prefix("//")
             .and_then(|rest| Some(rest.split_once('/')?.1));
         for reading in std::iter::once(path).chain(after_host) {
-            let other = self.route(host, &plain_path(reading)?);
-            if other.map(Arc::as_ptr) != route.map(Arc::as_ptr) {
+            let reading = plain_path(reading)?;
+            let other = self.route(host, &reading);
+            if other.map(Arc::as_ptr) != route.map(Arc::as_ptr)
+                || self.evades_by_case(host, &reading, route)
+            {
                 return Err(AmbiguousPath);
             }
         }
         Ok(route)
     }
 
-    /// Returns whether routing for this host depends on the path.
+    /// Returns whether routing for this host depends on the path, or an auth server may decide by it.
     fn has_paths(&self, host: &str) -> bool {
         let has_paths = |host: &str| {
             let mut routes = self.routes.get(host).into_iter().flatten();
-            routes.any(|route| route.path != "/")
+            routes.any(|route| route.path != "/" || route.has(|it| it.forward_auth.is_some()))
         };
         has_paths(host) || wildcard(host).is_some_and(|host| has_paths(&host))
     }
@@ -160,8 +191,11 @@ impl RouteTable {
     /// Returns whether plain HTTP is redirected to HTTPS.
     pub(super) fn redirects(&self, host: &str, route: &Route) -> bool {
         match route.https {
-            HttpsPolicy::Never => false,
-            HttpsPolicy::WhenCertified => self.certificate(host).is_some(),
+            HttpsPolicy::Never => route.has(|it| it.passthrough),
+            // A browser must not be asked for a password while it would send it in plain text.
+            HttpsPolicy::WhenCertified => {
+                self.certificate(host).is_some() || route.has(|it| it.basic_auth.is_some())
+            }
             HttpsPolicy::Always | HttpsPolicy::Required => true,
         }
     }
@@ -180,7 +214,7 @@ impl RouteTable {
 }
 
 impl Route {
-    fn new(route: &AssignedRoute, backends: &mut Backends) -> Self {
+    fn new(route: &AssignedRoute, rules: Option<Arc<Rules>>, backends: &mut Backends) -> Self {
         let max_latency = route.canary.as_ref().and_then(|it| it.max_latency);
         Self {
             service: route.service.clone(),
@@ -193,6 +227,7 @@ impl Route {
             gauge: (route.measured.as_ref()).map(|it| backends.gauges.gauge(&it.service)),
             wake_timeout: route.measured.as_ref().and_then(|it| it.wake_timeout),
             protocol: route.protocol,
+            rules,
             path: route.path.clone(),
             https: route.https,
         }
@@ -313,6 +348,7 @@ mod tests {
                 stack: service.split_once('_').map(|(stack, _)| stack.into()),
                 protocol: BackendProtocol::Http,
                 https: HttpsPolicy::Never,
+                rules: None,
                 backends: vec![
                     "10.0.0.1:80".parse().unwrap(),
                     "10.0.0.2:80".parse().unwrap(),

@@ -472,8 +472,8 @@ pub(super) fn references<'a>(
     keys.chain(items).chain(of_routes.into_iter().flatten())
 }
 
-/// Returns the secrets that hold the certificates for a service's domains (`ingress` in
-/// `x-wharfie`).
+/// Returns the secrets that hold the certificates and the users of a service's domains (`ingress`
+/// in `x-wharfie`).
 fn route_secrets(service: &Node) -> impl Iterator<Item = (&str, Span)> {
     let settings = service.get(Allowances::KEY);
     let ingress = settings.and_then(|settings| settings.get("ingress"));
@@ -484,6 +484,7 @@ fn route_secrets(service: &Node) -> impl Iterator<Item = (&str, Span)> {
     let tls = entries.iter().filter_map(|entry| entry.get("tls"));
     let names = tls.flat_map(|tls| [tls.get("certificate"), tls.get("key")]);
     names
+        .chain(entries.iter().map(|entry| entry.get("basic_auth")))
         .flatten()
         .filter_map(|name| Some((name.as_str()?, name.span)))
 }

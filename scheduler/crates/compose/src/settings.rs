@@ -8,6 +8,7 @@
 
 mod acme_dns;
 mod image_gc;
+mod proxies;
 mod readiness;
 mod ui;
 
@@ -22,6 +23,7 @@ use wharfie_model::dns_challenge::DnsSettings;
 use wharfie_model::image::registry_of;
 use wharfie_model::log_driver;
 use wharfie_model::node::AddressPool;
+use wharfie_model::route_rules::TrustedProxies;
 use wharfie_syntax::diagnostic::Diagnostic;
 use wharfie_syntax::diagnostic::Severity;
 use wharfie_syntax::value;
@@ -78,6 +80,7 @@ pub struct NodeSettings {
     pub metrics: MetricsSettings,
     /// If set, the node serves its readiness URL.
     pub readiness: Option<ReadinessSettings>,
+    pub trusted_proxies: TrustedProxies,
     pub webhooks: Vec<Webhook>,
     /// If set, the leader backs up the cluster periodically.
     pub backup: Option<BackupSettings>,
@@ -316,6 +319,7 @@ static SETTINGS: &[Attribute] = &[
     supported("metrics-allow", &ONE_OR_MORE),
     supported("mtu", &COUNT),
     supported("node-generic-resources", &ONE_OR_MORE),
+    supported("proxy-protocol", &Schema::Bool),
     supported("read-only-socket", &Schema::Path),
     supported("readiness", &readiness::READINESS),
     supported(
@@ -339,6 +343,7 @@ static SETTINGS: &[Attribute] = &[
     supported("tlscert", &Schema::Path),
     supported("tlskey", &Schema::Path),
     supported("tlsverify", &Schema::Bool),
+    supported("trusted-proxies", &ONE_OR_MORE),
     supported("ui", &ui::UI),
     supported("userns-remap", &Schema::Text),
     supported(
@@ -422,9 +427,10 @@ impl Reader<'_> {
             read_only_socket: text("read-only-socket").map(PathBuf::from),
             metrics: MetricsSettings {
                 address: self.metrics_address(file),
-                allow: self.metrics_readers(file),
+                allow: self.networks(file, "metrics-allow"),
             },
             readiness: self.readiness(file),
+            trusted_proxies: self.trusted_proxies(file),
             webhooks: self.webhooks(file),
             containers: ContainerDefaults {
                 logging: self.logging(file),
@@ -666,8 +672,8 @@ impl Reader<'_> {
         address
     }
 
-    fn metrics_readers(&mut self, file: &Node) -> Vec<IpNet> {
-        let items = file.get("metrics-allow").map(Node::items);
+    fn networks(&mut self, file: &Node, name: &str) -> Vec<IpNet> {
+        let items = file.get(name).map(Node::items);
         let mut networks = Vec::new();
         for item in items.unwrap_or_default() {
             let text = item.as_str().unwrap_or_default();
@@ -676,7 +682,7 @@ impl Reader<'_> {
                 Ok(network) => networks.push(network),
                 Err(_) => {
                     let title = format!(
-                        "each entry of `metrics-allow` must be an address or a network such as 192.0.2.0/24, not `{text}`"
+                        "each entry of `{name}` must be an address or a network such as 192.0.2.0/24, not `{text}`"
                     );
                     self.problems.error(item.span, title);
                 }

@@ -14,6 +14,7 @@ mod mistakes;
 mod model;
 mod page;
 mod property;
+mod route_rules;
 mod selection;
 mod source_ranges;
 mod values;

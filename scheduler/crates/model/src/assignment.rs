@@ -5,6 +5,8 @@
 //! and networks that are not in its assignment, but never data: a volume is deleted only if the
 //! assignment says so.
 
+mod rules;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -13,6 +15,7 @@ use std::time::Duration;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+pub use self::rules::AssignedRules;
 use crate::canary::CanaryRoute;
 use crate::cluster::Secret;
 use crate::container::{ContainerSpec, Protocol};
@@ -24,6 +27,7 @@ use crate::load::MeasuredRoute;
 use crate::network::{Ipv6Subnet, NetworkDriver, ParentInterface};
 use crate::node::Role;
 use crate::plugin::Plugin;
+use crate::route_rules::TrustedProxies;
 use crate::service::RestartPolicy;
 use crate::source_ranges::SourceRanges;
 use crate::task::{DesiredState, StopRequest};
@@ -359,6 +363,7 @@ pub struct IngressPort {
 #[serde(default)]
 pub struct HttpIngress {
     /// In a stable order.
+    #[serde(with = "rules")]
     pub routes: Vec<AssignedRoute>,
     pub certificates: Vec<AssignedCertificate>,
     /// Responses to the certificate authorities' HTTP challenges, by token.
@@ -370,6 +375,9 @@ pub struct HttpIngress {
     /// managers leave it empty.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub unreachable: BTreeMap<IpAddr, PeerState>,
+    /// From the node's own settings. The managers leave it empty.
+    #[serde(skip_serializing_if = "TrustedProxies::is_empty")]
+    pub trusted_proxies: TrustedProxies,
 }
 
 /// What a node's own probes say about another host, from best to worst. The names are those of SWIM.
@@ -385,7 +393,7 @@ pub enum PeerState {
 }
 
 /// A route with its containers.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AssignedRoute {
     /// As in [`HttpRoute`](crate::http_route::HttpRoute).
     pub host: String,
@@ -397,6 +405,8 @@ pub struct AssignedRoute {
     #[serde(default)]
     pub protocol: BackendProtocol,
     pub https: HttpsPolicy,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rules: Option<Arc<AssignedRules>>,
     /// The serving containers of all nodes.
     pub backends: Vec<SocketAddr>,
     /// Set if the node reports the route's requests to the leader.

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::cluster::Secret;
 use super::dns_challenge::ChallengeRecord;
+use super::route_rules::RouteRules;
 use super::time::Timestamp;
 
 /// The host ports of the HTTP ingress: HTTP and HTTPS.
@@ -29,11 +30,13 @@ pub struct HttpRoute {
     /// matches all paths.
     pub path: String,
     /// The port that the containers listen on. A file may omit it, in which case the node looks it
-    /// up in the image before deploying.
+    /// up in the image before deploying. A redirect has none.
     pub port: Option<u16>,
     #[serde(default)]
     pub protocol: BackendProtocol,
     pub tls: RouteTls,
+    #[serde(default, skip_serializing_if = "RouteRules::is_empty")]
+    pub rules: RouteRules,
 }
 
 /// The protocol used to talk to the containers.
@@ -98,12 +101,17 @@ impl fmt::Display for HttpRoute {
             RouteTls::Secrets { certificate, .. } => certificate,
         };
         let path = self.path.trim_end_matches('/');
-        write!(f, "{}{path} to ", self.host)?;
+        write!(f, "{}{path}", self.host)?;
         match self.port {
-            Some(port) => write!(f, "port {port}")?,
-            None => write!(f, "the image's port")?,
+            Some(port) => write!(f, " to port {port}")?,
+            None if self.needs_port() => write!(f, " to the image's port")?,
+            None => {}
         }
-        write!(f, ", tls: {tls}")
+        if !self.rules.passthrough {
+            write!(f, ", tls: {tls}")?;
+        }
+        let mut rules = self.rules.describe().into_iter();
+        rules.try_for_each(|(name, value)| write!(f, ", {name}: {value}"))
     }
 }
 
@@ -114,7 +122,18 @@ impl HttpRoute {
             RouteTls::Secrets { certificate, key } => Some([certificate, key]),
             RouteTls::Off | RouteTls::Acme | RouteTls::AcmeDns | RouteTls::Internal => None,
         };
-        names.into_iter().flatten()
+        names.into_iter().flatten().chain(&self.rules.basic_auth)
+    }
+
+    /// Returns whether the port is still to be looked up in the image.
+    pub fn needs_port(&self) -> bool {
+        self.port.is_none() && self.rules.redirect.is_none()
+    }
+
+    /// Returns the warning for a route whose rules cannot be applied.
+    pub fn refusal(&self, reason: &str) -> String {
+        let (host, path) = (&self.host, self.path.trim_end_matches('/'));
+        format!("{host}{path} refuses requests: {reason}")
     }
 }
 

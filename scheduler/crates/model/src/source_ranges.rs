@@ -1,4 +1,4 @@
-//! The client addresses that may connect to a published port.
+//! The client addresses that may connect to a published port, or use a route.
 
 use std::net::IpAddr;
 

@@ -399,6 +399,7 @@ fn routes<'a>(
             }
         }
     }
+    check_passthrough(&wanted, &others)?;
     let publishes_ingress_port = |(spec, name): &(&ServiceSpec, String)| {
         let mut ports = spec.container.ports.iter();
         let port = ports.find_map(ingress_port_of)?;
@@ -434,6 +435,28 @@ fn routes<'a>(
                     protocol: Protocol::Tcp.as_str().into(),
                     holder: service.to_string(),
                     wanted_by,
+                });
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Checks that no other service has a path in a domain whose TLS is passed through.
+fn check_passthrough(
+    wanted: &[(&ServiceSpec, String)],
+    others: &[(&ServiceSpec, String)],
+) -> Result<(), CommandError> {
+    let mut holders: BTreeMap<&str, (&HttpRoute, &String)> = BTreeMap::new();
+    for (index, (spec, name)) in others.iter().chain(wanted).enumerate() {
+        for route in &spec.routes {
+            let (first, holder) = *holders.entry(&route.host).or_insert((route, name));
+            if index >= others.len() && first.rules.passthrough != route.rules.passthrough {
+                return Err(CommandError::RouteTaken {
+                    host: first.host.clone(),
+                    path: first.path.clone(),
+                    holder: holder.clone(),
+                    wanted_by: name.clone(),
                 });
             }
         }

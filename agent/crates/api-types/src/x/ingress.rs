@@ -53,7 +53,7 @@ pub struct RouteStatus {
     pub path: String,
     /// `stack_service`
     pub service: String,
-    /// `None` if a plan was applied before the image could be inspected.
+    /// `None` for a redirect, and if a plan was applied before the image could be inspected.
     pub port: Option<u16>,
     /// Number of containers that receive requests, on a network where the host can reach them.
     pub serving: usize,
@@ -62,6 +62,12 @@ pub struct RouteStatus {
     #[serde(default)]
     pub paused: usize,
     pub certificate: CertificateStatus,
+    /// The names of the route's rules.
+    #[serde(default)]
+    pub rules: Vec<String>,
+    /// Why the rules cannot be applied, so that the route refuses requests.
+    #[serde(default)]
+    pub problem: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

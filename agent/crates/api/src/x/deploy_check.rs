@@ -334,7 +334,7 @@ async fn ingress_port_in_use(
     let uses_tls = service
         .routes
         .iter()
-        .any(|route| route.tls != RouteTls::Off);
+        .any(|route| route.tls != RouteTls::Off || route.rules.passthrough);
     for number in [Some(http), uses_tls.then_some(https)]
         .into_iter()
         .flatten()

@@ -28,7 +28,7 @@ pub(super) async fn fill_in(
     let state = context.state();
     for (name, service) in &mut stack.services {
         let mut routes = service.routes.iter();
-        let open = routes.find(|route| route.port.is_none()).cloned();
+        let open = routes.find(|route| route.needs_port()).cloned();
         let Some(open) = open.filter(|_| selected.contains(name)) else {
             continue;
         };
@@ -47,8 +47,8 @@ pub(super) async fn fill_in(
                 open.host
             ),
         })?;
-        for route in &mut service.routes {
-            route.port.get_or_insert(port);
+        for route in service.routes.iter_mut().filter(|it| it.needs_port()) {
+            route.port = Some(port);
         }
     }
     Ok(())

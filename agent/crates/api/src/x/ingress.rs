@@ -17,6 +17,7 @@ use wharfie_sys::certificate::validity;
 use wharfie_sys::clock::wall_time;
 use wharfie_sys::error_chain::ErrorChain;
 
+use super::route_problems::RouteProblems;
 use crate::Context;
 use crate::docker::container_details::{self, Sizes};
 use crate::docker::lifecycle::wait_for_state;
@@ -28,6 +29,7 @@ use crate::response::ApiResult;
 pub(super) async fn status(context: &Context) -> ApiResult<Json<IngressStatus>> {
     let state = context.state();
     let paused = paused(context, &state).await;
+    let problems = RouteProblems::read(context).await;
     let mut routes = Vec::new();
     for service in state.services.values() {
         for ServedRoute { route, containers } in served_routes(&state, service) {
@@ -44,6 +46,8 @@ pub(super) async fn status(context: &Context) -> ApiResult<Json<IngressStatus>> 
                 port: containers.first().map_or(route.port, |(_, own)| own.port),
                 serving: tasks.count() - paused,
                 paused,
+                rules: route.rules.names(),
+                problem: problems.of(&state, service, route),
                 certificate: certificate(&state, route, wall_time()),
             });
         }

@@ -32,7 +32,7 @@ pub(crate) async fn stack(
         E::Deploy { name } => deploy::deploy(&context, request, name).await,
         E::Status { name } => Ok(Json(watch::stack_status(&context, &context.state(), name).await)),
         E::Watch { name } => Ok(watch::watch(context.clone(), name)),
-        E::Why { name, service } => super::why(&context, name, service),
+        E::Why { name, service } => super::why(&context, name, service).await,
         E::Deployments { name } => plan::deployments(&context, name),
         E::Down { name } => stack_actions::down(&context, request, name).await,
         E::Run { name } => run::run(&context, request, name).await,

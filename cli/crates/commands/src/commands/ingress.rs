@@ -48,6 +48,12 @@ impl Args {
         for problem in problems {
             output::note(format!("warning: on this host, {problem}"));
         }
+        for route in &routes {
+            if let Some(problem) = &route.problem {
+                let (host, path) = (&route.host, route.path.trim_end_matches('/'));
+                output::note(format!("warning: {host}{path} refuses requests: {problem}"));
+            }
+        }
         if format == ListFormat::Json {
             for route in &routes {
                 output::line(serde_json::to_string(route)?);
@@ -71,10 +77,13 @@ fn print_root(root: Option<String>) -> CommandResult {
 }
 
 fn table(routes: &[RouteStatus], now: Timestamp) -> String {
-    let mut table = Table::new(10, &["HOST", "SERVICE", "PORT", "SERVING", "CERTIFICATE"]);
+    let mut header = vec!["HOST", "SERVICE", "PORT", "SERVING", "CERTIFICATE"];
+    let has_rules = routes.iter().any(|route| !route.rules.is_empty());
+    header.extend(has_rules.then_some("RULES"));
+    let mut table = Table::new(10, &header);
     for route in routes {
         let path = Some(route.path.as_str()).filter(|path| *path != "/");
-        table.row(vec![
+        let mut row = vec![
             format!("{}{}", route.host, path.unwrap_or_default()),
             route.service.clone(),
             route.port.map_or_else(String::new, |port| port.to_string()),
@@ -82,8 +91,14 @@ fn table(routes: &[RouteStatus], now: Timestamp) -> String {
                 0 => route.serving.to_string(),
                 paused => format!("{} (+{paused} paused)", route.serving),
             },
-            certificate(&route.certificate, now),
-        ]);
+            if route.rules.iter().any(|name| name == "passthrough") {
+                "from the containers".to_owned()
+            } else {
+                certificate(&route.certificate, now)
+            },
+        ];
+        row.extend(has_rules.then(|| route.rules.join(", ")));
+        table.row(row);
     }
     table.render()
 }

@@ -5,12 +5,16 @@
 //! ingress: [{host: app.example.com, path: /api, port: 8000, tls: off}]
 //! ```
 
+mod rules;
+mod values;
+
 use std::collections::BTreeSet;
 
 use wharfie_model::container::{ContainerSpec, NetworkMode, Protocol};
 use wharfie_model::http_route::{BackendProtocol, HttpRoute, LOCAL_DOMAINS, RouteTls};
 use wharfie_syntax::suggest::nearest;
 
+use self::rules::RULES;
 use super::Resolver;
 use crate::document::Node;
 use crate::lint::Allowances;
@@ -63,6 +67,7 @@ impl Resolver<'_> {
             items => items,
         };
         let mut routes: Vec<HttpRoute> = Vec::new();
+        let mut valid = Vec::new();
         for entry in entries {
             let Some(route) = self.route(entry, container) else {
                 continue;
@@ -73,19 +78,26 @@ impl Resolver<'_> {
                 self.problems.error(entry.span, title);
             } else {
                 routes.push(route);
+                valid.push(entry);
             }
         }
+        self.check_rules(&valid, &routes);
+        self.check_canary_traffic(service, &routes);
         routes
     }
 
     fn route(&mut self, entry: &Node, container: &ContainerSpec) -> Option<HttpRoute> {
         for (name, setting) in entry.entries() {
-            if !KEYS.contains(&name) {
+            if !KEYS.contains(&name) && !RULES.contains(&name) {
                 let title = format!("`ingress` has no setting `{name}`");
                 let diagnostic = self.problems.error(setting.key, title);
-                match nearest(name, KEYS.into_iter()) {
+                match nearest(name, KEYS.into_iter().chain(RULES)) {
                     Some(similar) => diagnostic.suggest(similar),
-                    None => diagnostic.set_help(format!("it has {}", KEYS.join(", "))),
+                    None => diagnostic.set_help(format!(
+                        "it has {}, {}",
+                        KEYS.join(", "),
+                        RULES.join(", ")
+                    )),
                 };
             }
         }
@@ -103,15 +115,24 @@ impl Resolver<'_> {
             return None;
         }
         let path = self.route_path(entry)?;
-        let port = self.route_port(entry, container)?;
+        let rules = self.route_rules(entry, &path);
+        let port = match entry.get("redirect") {
+            Some(_) => None,
+            None => self.route_port(entry, container)?,
+        };
         let protocol = self.route_protocol(entry)?;
-        let tls = self.route_tls(entry, &host)?;
+        let tls = if rules.passthrough {
+            RouteTls::Off
+        } else {
+            self.route_tls(entry, &host)?
+        };
         Some(HttpRoute {
             host,
             path,
             port,
             protocol,
             tls,
+            rules,
         })
     }
 
@@ -211,7 +232,7 @@ impl Resolver<'_> {
                 self.problems
                     .error(
                         node.span,
-                        "`tls` must be `acme`, `dns-01`, `internal`, `off` or the names of secrets",
+                        "`tls` must be `acme`, `dns-01`, `internal`, `off`, `passthrough` or the names of secrets",
                     )
                     .set_help("for example, write `tls: {certificate: app-cert, key: app-key}`");
                 None

@@ -51,6 +51,7 @@ impl Resolver<'_> {
         self.check_templates(node);
         let container = self.container(name, node);
         let routes = self.routes(node, &container);
+        self.check_route_users(node, secrets);
         let schedule = self.schedule(node);
         self.check_awaited_schedules(name, node);
         ServiceSpec {
