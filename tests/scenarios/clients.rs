@@ -164,6 +164,19 @@ fn a_container_sees_the_address_of_a_client_that_connects_through_another_host()
         }
     }
 
+    // Another host may send the container's host back to it, whichever address that sends from.
+    let device = "$(ip -o route get 10.77.0.1 | grep -o 'dev [^ ]*')";
+    let second = format!("ip addr add 10.77.0.99/24 {device}");
+    cluster.host(1).shell(&second).succeeds();
+    for (from, to) in [
+        ("10.77.0.99", "10.77.0.1"),
+        ("2001:db8:77::2", "[2001:db8:77::1]"),
+    ] {
+        let bind = SocketAddr::new(from.parse().expect("an address"), 0);
+        let line = format!("timeout 30 socat -u TCP:{to}:8080,bind={bind} -");
+        assert_eq!(cluster.host(1).shell(&line).succeeds().stdout, from);
+    }
+
     // One client port connected to two hosts concurrently makes two separate connections.
     let hosts = [0, 2].map(|index| format!("{}:8080", cluster.address(index)));
     let answers = cluster.switch().inside(move || {

@@ -226,6 +226,11 @@ fn apply_settings(network: &NetworkRecord) -> std::io::Result<()> {
     // This lets the host reach published ports at 127.0.0.1 too. The `raw` chain drops forged
     // loopback packets from containers.
     sysctl::set_ipv4(bridge, "route_localnet", "1")?;
+    if network.overlay.is_some() {
+        // Another node may send this host's own connections back to a container here. The
+        // `input` chain drops packets that pose as the host toward the host itself.
+        sysctl::set_ipv4(bridge, "accept_local", "1")?;
+    }
     // Clients that come through another node send from addresses whose route leads elsewhere.
     sysctl::relax_rp_filter(bridge)
 }

@@ -122,6 +122,7 @@ pub(super) const SKELETON: &str = r#"table inet TABLE {
 	}
 	chain input {
 		type filter hook input priority filter - 5; policy accept;
+		meta nfproto ipv4 iifname @bridges ct state != established fib saddr type local fib daddr type local drop
 		iifname @internal meta l4proto . th dport @relayed_ports drop
 		udp dport @tunnel_ports iifname != "whxg*" iifname != @bridges goto from_peer
 		udp dport @encrypted_ports iifname "whxg*" goto from_peer
