@@ -15,6 +15,8 @@ pub(crate) mod load;
 pub(crate) mod machine;
 #[path = "support/random.rs"]
 pub(crate) mod random;
+#[path = "support/requests.rs"]
+pub(crate) mod requests;
 #[path = "support/soak.rs"]
 pub(crate) mod soak;
 #[path = "support/storage.rs"]

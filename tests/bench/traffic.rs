@@ -1,7 +1,7 @@
 //! Measures what clients see of a dead host, a bad version and a sleeping service:
 //! `cargo xtask bench traffic [GROUP...]`.
 //!
-//! Clients open a connection every 5 ms, whatever has become of the earlier ones. Each figure is the median of
+//! Clients open a connection every 5 ms, whatever has become of the earlier ones. Each time is the median of
 //! three runs.
 
 #![allow(clippy::print_stdout, clippy::unwrap_used)]
@@ -10,24 +10,30 @@ mod results;
 #[path = "../support.rs"]
 mod support;
 
-use std::io::{self, Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
+use std::thread;
+use std::time::Instant;
 
 use results::{Results, time};
 use support::cluster::{Cluster, secs};
-use support::{Host, eventually, in_network_of};
+use support::requests::{Requests, request};
+use support::{Host, eventually};
 
 const RUNS: usize = 3;
-const REQUEST_INTERVAL: Duration = Duration::from_millis(5);
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+const REQUESTS_PER_SECOND: u32 = 200;
 
 type Group = fn(&mut Results);
 
-const GROUPS: [(&str, Group); 3] = [("failover", failover), ("canary", canary), ("wake", wake)];
+/// Each group with the number of its runs.
+const GROUPS: [(&str, Group, usize); 4] = [
+    ("failover", failover, RUNS),
+    ("canary", canary, RUNS),
+    ("wake", wake, RUNS),
+    ("alarms", alarms, 1),
+];
+
+fn visit(pid: u64, address: &str) -> Requests {
+    Requests::start(pid, address, "web.localhost", REQUESTS_PER_SECOND)
+}
 
 /// Answers with this status after 50 ms, so that some requests are always in flight.
 fn server(status: u16) -> String {
@@ -54,67 +60,15 @@ fn server(status: u16) -> String {
 
 fn main() {
     let words = Vec::from_iter(std::env::args().skip(1).filter(|it| !it.starts_with('-')));
-    let names = GROUPS.map(|(name, _)| name);
+    let names = GROUPS.map(|(name, ..)| name);
     let are_known = words.iter().all(|word| names.contains(&word.as_str()));
     assert!(are_known, "the groups are {names:?}");
     let mut results = Results::default();
-    for (name, group) in GROUPS {
+    for (name, group, runs) in GROUPS {
         if words.is_empty() || words.iter().any(|it| it == name) {
-            (0..RUNS).for_each(|_| group(&mut results));
+            (0..runs).for_each(|_| group(&mut results));
             results.print();
         }
-    }
-}
-
-/// One request and what became of it.
-struct Outcome {
-    sent_at: Instant,
-    duration: Duration,
-    is_success: bool,
-}
-
-/// Sends 200 requests a second from the network namespace of a process.
-struct Clients {
-    is_over: Arc<AtomicBool>,
-    thread: JoinHandle<Vec<Outcome>>,
-}
-
-impl Clients {
-    fn start(pid: u64, address: &str) -> Self {
-        let (address, is_over) = (address.parse().unwrap(), Arc::new(AtomicBool::new(false)));
-        let must_stop = is_over.clone();
-        let run = move || {
-            let (mut next, mut requests) = (Instant::now(), Vec::new());
-            while !must_stop.load(Ordering::Relaxed) {
-                requests.push(thread::spawn(move || request(address)));
-                next += REQUEST_INTERVAL;
-                thread::sleep(next.saturating_duration_since(Instant::now()));
-            }
-            requests.into_iter().map(|it| it.join().unwrap()).collect()
-        };
-        let thread = in_network_of(pid, move || thread::spawn(run));
-        Self { is_over, thread }
-    }
-
-    fn stop(self) -> Vec<Outcome> {
-        self.is_over.store(true, Ordering::Relaxed);
-        self.thread.join().unwrap()
-    }
-}
-
-fn request(address: SocketAddr) -> Outcome {
-    let sent_at = Instant::now();
-    let ask = || -> io::Result<String> {
-        let mut stream = TcpStream::connect_timeout(&address, ANSWER_TIMEOUT)?;
-        stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
-        stream.write_all(b"GET / HTTP/1.1\r\nHost: web.localhost\r\nConnection: close\r\n\r\n")?;
-        let mut response = String::new();
-        stream.read_to_string(&mut response).map(|_| response)
-    };
-    Outcome {
-        is_success: ask().is_ok_and(|response| response.starts_with("HTTP/1.1 200")),
-        duration: sent_at.elapsed(),
-        sent_at,
     }
 }
 
@@ -146,14 +100,14 @@ fn failover(results: &mut Results) {
         ("virtual IP", inside.unwrap(), &service),
     ];
     thread::sleep(secs(2));
-    let clients = ways.map(|(way, pid, address)| (way, Clients::start(pid, address)));
+    let clients = ways.map(|(way, pid, address)| (way, visit(pid, address)));
     thread::sleep(secs(2));
     // Otherwise the kernel would close the connections of the killed processes.
     cluster.unplug(3);
     cluster.power_off(3);
     thread::sleep(secs(3));
     for (way, outcomes) in clients.map(|(way, clients)| (way, clients.stop())) {
-        let failed = outcomes.iter().filter(|it| !it.is_success).count();
+        let failed = outcomes.iter().filter(|it| !it.is_success()).count();
         let longest = outcomes.iter().map(|it| it.duration).max().unwrap();
         results.add(&format!("{way}: failed requests"), "wharfie", failed as f64);
         results.add(
@@ -179,11 +133,11 @@ fn canary(results: &mut Results) {
     };
     up(200).succeeds();
     thread::sleep(secs(2));
-    let clients = Clients::start(host.pid(), "127.0.0.1:80");
+    let clients = visit(host.pid(), "127.0.0.1:80");
     up(500).fails_with(1);
     let ended_at = Instant::now();
     let mut failed = clients.stop();
-    failed.retain(|it| !it.is_success);
+    failed.retain(|it| !it.is_success());
     let seconds = (ended_at - failed[0].sent_at).as_secs_f64();
     results.add(
         "requests that see a bad canary",
@@ -204,22 +158,69 @@ fn wake(results: &mut Results) {
     let command = r#"CMD ["nginx","-g","daemon off;"]"#;
     host.import("nginx", "nginx", &["--change", command]);
     let file = "services: {web: {image: nginx, expose: [80], x-wharfie: {ingress: web.localhost,
-        autoscale: {min: 0, max: 1, requests: 10, idle_timeout: 2s}}}}";
+        autoscale: {min: 0, max: 1, scale_down_after: 2s}}}}";
     host.compose("app", file, "up -d --wait").succeeds();
     eventually("the service sleeps", || {
         let running = host.wharfie("-p app ps -q").stdout;
         running.is_empty().then_some(()).ok_or(running)
     });
     thread::sleep(secs(1));
-    let ask = |port: u16| host.inside(move || request(([127, 0, 0, 1], port).into()));
+    let ask = |port: u16| {
+        host.inside(move || request(([127, 0, 0, 1], port).into(), "Host: web.localhost\r\n"))
+    };
     let row = "first answer of nginx, s";
-    results.add(row, "wharfie", time(|| assert!(ask(80).is_success)));
+    results.add(row, "wharfie", time(|| assert!(ask(80).is_success())));
     thread::sleep(secs(1));
     let run = time(|| {
         (host.wharfie("container run -d --name new -p 8080:80 nginx")).succeeds();
-        assert!((0..100_000).any(|_| ask(8080).is_success));
+        assert!((0..100_000).any(|_| ask(8080).is_success()));
     });
     results.add(row, "container run", run);
     host.wharfie("container rm -f new").succeeds();
     host.wharfie("-p app down -t0").succeeds();
+}
+
+/// Updates ten services ten times each. Every version fails one request in 200.
+fn alarms(results: &mut Results) {
+    let host = &Host::new();
+    host.import("nginx", "nginx", &[]);
+    let update_often = |number: usize| {
+        let (name, domain) = (format!("app{number}"), format!("app{number}.localhost"));
+        let up = |version: usize| {
+            let file = format!(
+                r#"services:
+  web:
+    image: nginx
+    command: nginx -g 'daemon off;'
+    environment: {{VERSION: {version}}}
+    configs: [{{source: site, target: /etc/nginx/conf.d/default.conf}}]
+    deploy: {{replicas: 2}}
+    x-wharfie:
+      ingress: [{{host: {domain}, port: 80}}]
+      canary: {{traffic: 10%, promote_after: 15s, max_error_rate: 1%}}
+configs:
+  site:
+    content: |
+      split_clients $$request_id $$fails {{ 0.5% 1; * 0; }}
+      server {{ access_log off; if ($$fails) {{ return 500; }} return 200; }}"#
+            );
+            host.compose(&name, &file, "up -d --wait")
+        };
+        up(0).succeeds();
+        let clients = Requests::start(host.pid(), "127.0.0.1:80", &domain, REQUESTS_PER_SECOND);
+        let failed = (1..=10).map(up).filter(|ran| ran.code != 0);
+        let alarms = failed.inspect(|ran| println!("{ran}")).count();
+        let outcomes = clients.stop();
+        host.wharfie(&format!("-p {name} down -t0")).succeeds();
+        let errors = outcomes.iter().filter(|it| !it.is_success()).count();
+        [alarms, errors, outcomes.len()].map(|it| it as f64)
+    };
+    let counts = thread::scope(|scope| {
+        let threads = Vec::from_iter((0..10).map(|it| scope.spawn(move || update_often(it))));
+        Vec::from_iter(threads.into_iter().map(|it| it.join().unwrap()))
+    });
+    let [alarms, errors, requests] =
+        [0, 1, 2].map(|it| counts.iter().map(|row| row[it]).sum::<f64>());
+    results.add("failed updates of 100", "wharfie", alarms);
+    results.add("failed requests, %", "wharfie", 100.0 * errors / requests);
 }

@@ -38,6 +38,7 @@ mod storage;
 #[path = "../support.rs"]
 mod support;
 mod testbed;
+mod traffic;
 mod world;
 
 use run::Failure;

@@ -1,14 +1,9 @@
 //! Tests canaries that get a share of the requests, and are judged by them.
 
-use std::collections::BTreeMap;
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
+use std::collections::{BTreeMap, BTreeSet};
 
-use crate::support::cluster::{Cluster, secs};
+use crate::support::cluster::Cluster;
+use crate::support::requests::{Requests, request};
 use crate::support::{Host, eventually};
 
 /// Returns a file whose server answers with this status and its version. nginx closes the
@@ -35,29 +30,16 @@ services:
     )
 }
 
-/// Returns the status and the body: `200 v1`.
-fn ask(port: u16, header: &str) -> String {
-    let exchange = || {
-        let mut stream = TcpStream::connect(("127.0.0.1", port))?;
-        stream.set_read_timeout(Some(secs(30)))?;
-        let request = format!("GET / HTTP/1.0\r\nHost: app.test\r\n{header}\r\n");
-        stream.write_all(request.as_bytes())?;
-        let mut response = String::new();
-        stream.read_to_string(&mut response).map(|_| response)
-    };
-    let response = exchange().unwrap_or_else(|error| error.to_string());
-    match (response.get(9..12), response.split_once("\r\n\r\n")) {
-        (Some(status), Some((_, body))) => format!("{status} {body}"),
-        _ => response.clone(),
-    }
-}
-
 /// Sends 40 requests, and counts the answers: `20 × 200 v1, 20 × 200 v2`.
 fn answers(host: &Host, port: u16, header: &'static str) -> String {
     host.inside(move || {
         let mut counts: BTreeMap<String, usize> = BTreeMap::new();
         for _ in 0..40 {
-            *counts.entry(ask(port, header)).or_default() += 1;
+            let outcome = request(
+                ([127, 0, 0, 1], port).into(),
+                &format!("Host: app.test\r\n{header}"),
+            );
+            *counts.entry(outcome.answer).or_default() += 1;
         }
         let counts = counts
             .iter()
@@ -66,37 +48,15 @@ fn answers(host: &Host, port: u16, header: &'static str) -> String {
     })
 }
 
-/// Sends up to 200 requests a second to the ingress.
-struct Client {
-    is_over: Arc<AtomicBool>,
-    thread: JoinHandle<Vec<(Instant, String)>>,
+/// Sends 100 requests a second to the ingress.
+fn visit(host: &Host) -> Requests {
+    Requests::start(host.pid(), "127.0.0.1:80", "app.test", 100)
 }
 
-impl Client {
-    fn start(host: &Host) -> Self {
-        let is_over = Arc::new(AtomicBool::new(false));
-        let must_stop = is_over.clone();
-        let send = move || {
-            let mut answers = Vec::new();
-            while !must_stop.load(Ordering::Relaxed) {
-                let at = Instant::now();
-                answers.push((at, ask(80, "")));
-                thread::sleep(Duration::from_millis(5).saturating_sub(at.elapsed()));
-            }
-            answers
-        };
-        // A thread inherits the namespace of the thread that spawns it.
-        let thread = host.inside(move || thread::spawn(send));
-        Self { is_over, thread }
-    }
-
-    /// Returns the answers that are not from a working `v1`.
-    fn stop(self) -> Vec<(Instant, String)> {
-        self.is_over.store(true, Ordering::Relaxed);
-        let mut answers = self.thread.join().unwrap();
-        answers.retain(|(_, answer)| answer != "200 v1");
-        answers
-    }
+/// Returns the different answers that the requests got, other than those of a working `v1`.
+fn other_answers(requests: Requests) -> Vec<String> {
+    let answers = BTreeSet::from_iter(requests.stop().into_iter().map(|it| it.answer));
+    answers.into_iter().filter(|it| it != "200 v1").collect()
 }
 
 #[test]
@@ -106,7 +66,7 @@ fn a_bad_version_is_rolled_back_and_a_good_one_is_promoted_in_steps() {
     let canary = "traffic: 10%, promote_after: 5m";
     host.compose("app", &file("v1", 200, canary), "up -d --wait")
         .succeeds();
-    let client = Client::start(&host);
+    let client = visit(&host);
     host.compose(
         "app",
         &file("v2", 500, canary),
@@ -115,14 +75,7 @@ fn a_bad_version_is_rolled_back_and_a_good_one_is_promoted_in_steps() {
     .fails_with(1)
     .says("the canary's error rate is above 1% (new version: ")
     .says("100% errors");
-    let seen = client.stop();
-    assert!(seen.iter().all(|(_, it)| it == "500 v2"), "{seen:?}");
-    let duration = seen[seen.len() - 1].0 - seen[0].0;
-    let _ = writeln!(
-        std::io::stdout(),
-        "{} requests saw v2, in {duration:?}",
-        seen.len()
-    );
+    assert_eq!(other_answers(client), ["500 v2"]);
     assert_eq!(answers(&host, 80, ""), "40 × 200 v1");
 
     let canary = "traffic: [0%, 25%], max_error_rate: 20%, header: 'X-Canary: yes', cookie: a=b";
@@ -144,7 +97,7 @@ fn a_bad_version_is_rolled_back_and_a_good_one_is_promoted_in_steps() {
     assert_eq!(answers(&host, 8080, ""), "40 × 200 v1");
 
     host.kill_agent();
-    let client = Client::start(&host);
+    let client = visit(&host);
     host.start_agent();
     let canary = format!("{canary}, promote_after: 1s");
     host.compose(
@@ -153,8 +106,7 @@ fn a_bad_version_is_rolled_back_and_a_good_one_is_promoted_in_steps() {
         "up -d --wait --wait-timeout 90",
     )
     .succeeds();
-    let seen = client.stop();
-    assert!(seen.iter().all(|(_, it)| it == "200 v3"), "{seen:?}");
+    assert_eq!(other_answers(client), ["200 v3"]);
     assert_eq!(answers(&host, 8080, ""), "40 × 200 v3");
     host.wharfie("-p app rollout history")
         .says("failed: web: the canary's error rate")
@@ -176,7 +128,7 @@ fn a_canary_that_drops_connections_is_found_although_no_client_notices() {
         let seen = answers(worker, 80, "");
         (seen == "40 × 200 v1").then_some(()).ok_or(seen)
     });
-    let client = Client::start(worker);
+    let client = visit(worker);
     manager
         .compose(
             "app",
@@ -185,7 +137,7 @@ fn a_canary_that_drops_connections_is_found_although_no_client_notices() {
         )
         .fails_with(1)
         .says("100% errors");
-    assert_eq!(client.stop(), []);
+    assert_eq!(other_answers(client), [""; 0]);
 
     let stats = manager.wharfie("-p app stats --routes --no-stream --format json");
     let row: serde_json::Value = serde_json::from_str(&stats.succeeds().stdout).unwrap();

@@ -49,6 +49,8 @@ enum Suite {
     Storage,
     /// Changing images, while the nodes that send and receive them fail
     Delivery,
+    /// Requests during canaries, failures of hosts, scaling and overload
+    Traffic,
     /// Real programs during updates, moves, restarts and backups
     Programs,
     /// Completed jobs, borrowed volumes and published ports during maintenance
@@ -67,7 +69,7 @@ impl Suite {
         match self {
             Self::ComposeFiles | Self::Container | Self::Leases => 1,
             Self::Build | Self::Delivery | Self::Bystanders | Self::Fuzz => 2,
-            Self::Compose | Self::Programs | Self::Storage => 3,
+            Self::Compose | Self::Programs | Self::Storage | Self::Traffic => 3,
             Self::Chaos | Self::Simulation => 5,
         }
     }
@@ -82,6 +84,7 @@ impl Suite {
             Self::Chaos => ("chaos", "history_is_consistent"),
             Self::Storage => ("chaos", "storage::databases_survive_their_hosts"),
             Self::Delivery => ("chaos", "delivery::images_arrive_unchanged"),
+            Self::Traffic => ("chaos", "traffic::visitors_are_answered"),
             Self::Programs => ("programs", "guarantees_hold"),
             Self::Bystanders => ("programs", "bystanders::are_left_alone"),
             Self::Simulation => ("simulation", "all_invariants_hold_under_faults"),
