@@ -187,7 +187,7 @@ impl Pending {
 }
 
 impl Lines {
-    fn add(&mut self, body: &LoggedBody, now: Timestamp) {
+    fn add(&mut self, body: &LoggedBody, now: Timestamp, duration: Duration) {
         if self.text.len() > MAX_PENDING_BYTES {
             return;
         }
@@ -221,8 +221,8 @@ impl Lines {
             Some(backend) => write!(self.text, "{backend}"),
             None => write!(self.text, "-"),
         };
-        let seconds = line.started.elapsed().as_secs_f64();
-        let _ = writeln!(self.text, " {seconds:.3}");
+        let (seconds, millis) = (duration.as_secs(), duration.subsec_millis());
+        let _ = writeln!(self.text, " {seconds}.{millis:03}");
     }
 }
 
@@ -271,7 +271,7 @@ impl Drop for LoggedBody {
         pending.requests.count(route, self.status, duration);
         let mut lines = pending.lock();
         let is_first = lines.text.is_empty();
-        lines.add(self, Timestamp::now());
+        lines.add(self, Timestamp::now(), duration);
         drop(lines);
         if is_first {
             pending.has_lines.notify_one();

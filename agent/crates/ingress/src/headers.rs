@@ -21,6 +21,13 @@ const HOP_BY_HOP: [HeaderName; 7] = [
     HeaderName::from_static("keep-alive"),
 ];
 
+const FORWARDED: [HeaderName; 4] = [
+    HeaderName::from_static("x-forwarded-for"),
+    HeaderName::from_static("x-real-ip"),
+    HeaderName::from_static("x-forwarded-proto"),
+    HeaderName::from_static("x-forwarded-host"),
+];
+
 /// Removes the hop-by-hop headers. Returns the protocol that they request an upgrade to.
 pub(super) fn remove_hop_by_hop(headers: &mut HeaderMap) -> Option<HeaderValue> {
     let names: Vec<HeaderName> = headers
@@ -98,13 +105,14 @@ pub(super) fn set_forwarded(headers: &mut HeaderMap, client: &HeaderValue, schem
         headers.remove(name);
     }
     let host = headers.get(header::HOST).cloned();
-    let known = [
-        ("x-forwarded-for", Some(client.clone())),
-        ("x-real-ip", Some(client.clone())),
-        ("x-forwarded-proto", Some(HeaderValue::from_static(scheme))),
-        ("x-forwarded-host", host),
+    let scheme = HeaderValue::from_static(scheme);
+    let values = [
+        Some(client.clone()),
+        Some(client.clone()),
+        Some(scheme),
+        host,
     ];
-    for (name, value) in known {
+    for (name, value) in FORWARDED.into_iter().zip(values) {
         if let Some(value) = value {
             headers.insert(name, value);
         }
