@@ -138,6 +138,14 @@ impl SharedBody {
         next
     }
 
+    /// Stops a failed attempt from reading. Its connection may outlive it, and would otherwise use up
+    /// the body while the request waits for the next container.
+    pub(super) fn end_attempt(&self) {
+        if let Some(mut source) = self.source() {
+            source.attempt += 1;
+        }
+    }
+
     /// Keeps the first [`MAX_RECORDED_BYTES`] for further attempts. Must precede the first attempt.
     pub(super) fn start_recording(&self) {
         if let Some(mut source) = self.source() {

@@ -123,6 +123,9 @@ impl Clients {
                 result = self.attempt(request, &backend, protocol, &tried) => result,
                 () = abandoned => Err(RequestError::Unprocessed),
             };
+            if result.is_err() {
+                body.end_attempt();
+            }
             let address = backend.address;
             if let Some(measurement) = tried.measurement.take() {
                 match &result {
