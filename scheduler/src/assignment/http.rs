@@ -1,5 +1,6 @@
 //! The nodes' HTTP ingress: domains with their backend containers, certificates, and challenges.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -16,7 +17,9 @@ pub(super) fn ingress<'a>(
     issued: &[Arc<HostCertificate>],
 ) -> HttpIngress {
     let mut http = HttpIngress::default();
+    let mut issued_hosts: BTreeSet<&String> = BTreeSet::new();
     for service in services {
+        issued_hosts.extend(service.issued_hosts());
         http.routes.extend_from_slice(service.routes());
         http.certificates
             .extend(service.certificates().iter().cloned());
@@ -32,11 +35,8 @@ pub(super) fn ingress<'a>(
     });
     (http.routes).dedup_by(|one, other| one.host == other.host && one.path == other.path);
     // A certificate that no route uses is not renewed; it is only kept for a later deployment.
-    let is_issued = |https| matches!(https, HttpsPolicy::WhenCertified | HttpsPolicy::Required);
-    let has_route =
-        |host: &str| (http.routes.iter()).any(|route| route.host == host && is_issued(route.https));
     for certificate in issued {
-        if !has_route(&certificate.host) {
+        if !issued_hosts.contains(&certificate.host) {
             continue;
         }
         let is_given = (http.certificates.iter()).any(|given| given.host == certificate.host);
@@ -80,8 +80,9 @@ pub(super) fn route(
         https: match &route.tls {
             RouteTls::Off => HttpsPolicy::Never,
             RouteTls::Acme => HttpsPolicy::WhenCertified,
-            RouteTls::AcmeDns | RouteTls::Internal => HttpsPolicy::Required,
-            RouteTls::Secrets { .. } => HttpsPolicy::Always,
+            RouteTls::AcmeDns | RouteTls::Internal | RouteTls::Secrets { .. } => {
+                HttpsPolicy::Always
+            }
         },
         rules: None,
         backends,

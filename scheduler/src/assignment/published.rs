@@ -47,6 +47,8 @@ pub(super) struct IngressService {
     routes: Vec<AssignedRoute>,
     /// The certificates from the stack's secrets.
     certificates: Vec<AssignedCertificate>,
+    /// The domains whose certificates come from an authority.
+    issued_hosts: BTreeSet<String>,
 }
 
 /// A host port and the containers that receive its connections.
@@ -196,6 +198,10 @@ impl IngressService {
             certificates: (routes.iter())
                 .filter_map(|served| http::given_certificate(state, served.route))
                 .collect(),
+            issued_hosts: (routes.iter())
+                .filter(|served| served.route.tls.issuance().is_some())
+                .map(|served| served.route.host.clone())
+                .collect(),
         })
     }
 
@@ -205,6 +211,10 @@ impl IngressService {
 
     pub(super) fn certificates(&self) -> &[AssignedCertificate] {
         &self.certificates
+    }
+
+    pub(super) fn issued_hosts(&self) -> &BTreeSet<String> {
+        &self.issued_hosts
     }
 
     pub(super) fn networks(&self) -> &BTreeSet<NetworkId> {

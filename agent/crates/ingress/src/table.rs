@@ -196,7 +196,7 @@ impl RouteTable {
             HttpsPolicy::WhenCertified => {
                 self.certificate(host).is_some() || route.has(|it| it.basic_auth.is_some())
             }
-            HttpsPolicy::Always | HttpsPolicy::Required => true,
+            HttpsPolicy::Always => true,
         }
     }
 

@@ -424,10 +424,8 @@ pub enum HttpsPolicy {
     Never,
     /// Once a certificate authority has issued the domain's certificate.
     WhenCertified,
-    /// Always, because the user supplied a certificate.
+    /// Always, even while there is no certificate, so that the route fails closed.
     Always,
-    /// Always, even before an authority has issued the certificate, so that the route fails closed.
-    Required,
 }
 
 /// The certificate for a domain.
