@@ -34,10 +34,16 @@ impl Sticky {
         if tokens.is_empty() {
             return None;
         }
-        let mut all = pool.backends.iter();
-        let named = all.find(|it| tokens.contains(&self.token(it.address).as_bytes()))?;
-        let is_usable = named.ejected_for().is_none() && !named.is_unreachable();
-        is_usable.then(|| named.admit())
+        // The cookie with the longest path comes first. Source: RFC 6265, section 5.4.
+        let rank = |address: SocketAddr| {
+            let own = self.token(address);
+            tokens.iter().position(|token| *token == own.as_bytes())
+        };
+        let (_, named) = (pool.backends.iter())
+            .filter(|it| it.ejected_for().is_none() && !it.is_unreachable())
+            .filter_map(|it| Some((rank(it.address)?, it)))
+            .min_by_key(|(rank, _)| *rank)?;
+        Some(named.admit())
     }
 
     /// Returns the `Set-Cookie` header for a container's response, unless the client has that cookie.
@@ -101,5 +107,17 @@ mod tests {
         assert_eq!(chosen("other key"), None);
         pool.backends[1].record_failure(Failure::Connect);
         assert_eq!(chosen("key"), None);
+    }
+
+    #[test]
+    fn the_cookie_of_a_shorter_path_does_not_move_a_session() {
+        let addresses = [1, 2].map(|host| SocketAddr::from(([10, 0, 0, host], 80)));
+        let sticky = Sticky::new("id", &Secret::new("key"));
+        let pool = Backends::default().pool(&addresses);
+        for [own, other] in [addresses, [addresses[1], addresses[0]]] {
+            let line = format!("id={}; id={}", sticky.token(own), sticky.token(other));
+            let headers = HeaderMap::from_iter([(COOKIE, line.parse().unwrap())]);
+            assert_eq!(sticky.backend(&headers, &pool).unwrap().address, own);
+        }
     }
 }
