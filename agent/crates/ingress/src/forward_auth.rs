@@ -106,6 +106,9 @@ fn question(server: &AuthServer, request: &Outgoing<'_>, client: Client) -> Opti
         ["connection", "content-length", "expect", "upgrade"].contains(&name)
             || name.starts_with("x-forwarded")
             || name.starts_with("x-original")
+            // These are about the client's URL, and would turn a consent into 304, 412 or 416.
+            || name.starts_with("if-")
+            || name == "range"
     });
     for name in &server.headers {
         // The server may need these to recognize the client.

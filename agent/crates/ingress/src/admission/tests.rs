@@ -253,12 +253,13 @@ async fn the_auth_service_decides_and_a_failure_refuses() {
     let headers = [
         "Status: 302",
         "X-Forwarded-Uri: /public",
+        "If-Match: *",
         "Content-Length: 2",
     ];
     let answer = site.send(PROXY, "POST /a?b", &headers, "hi").await;
     answer.is(302).has(&format!("echo {auth} GET /verify"));
     answer.has("got x-forwarded-uri: /a?b").lacks("/public");
-    answer.has("got x-forwarded-method: POST");
+    answer.has("got x-forwarded-method: POST").lacks("if-match");
     site.get("/public/../a", &[]).await.is(400);
 
     let problems = || site.table.borrow().route_problems();
