@@ -43,6 +43,8 @@ use super::{framing, headers};
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The limit for the body of the server's response, such as a login page.
 const MAX_BODY_BYTES: usize = 1 << 20;
+/// Marks a request to a server outside the stack, which may come back to an ingress.
+const LOOP_MARK: &str = "x-wharfie-forward-auth";
 
 /// The ways to the services of the stacks.
 #[derive(Clone, Copy)]
@@ -146,7 +148,8 @@ async fn ask(
     services: Services<'_>,
 ) -> Result<Response<Bytes>, String> {
     let question = question.ok_or("the request cannot be written")?;
-    let is_loop = leads_to_forward_auth(&server.settings.url, &services.table.borrow());
+    let is_loop = question.headers.contains_key(LOOP_MARK)
+        || leads_to_forward_auth(&server.settings.url, &services.table.borrow());
     let response = match &server.settings.service {
         Some(name) => ask_service(server, &format!("{stack}_{name}"), question, services).await?,
         None if is_loop => return Err("the URL's own route has `forward_auth`".to_owned()),
@@ -170,10 +173,12 @@ async fn ask(
     Ok(Response::from_parts(parts, content.into()))
 }
 
-/// Each request to such a URL could cause another one, until the ingress has no connections left.
+/// Each request to such a URL could cause another one, until the ingress has no connections left. A
+/// name that only matches a wildcard may belong to another host, so [`LOOP_MARK`] finds that loop.
 fn leads_to_forward_auth(url: &HttpUrl, table: &RouteTable) -> bool {
     let path = url.path.split('?').next().unwrap_or_default();
     let route = table.route(&host_name(&url.host), path);
+    let route = route.filter(|it| !it.name.starts_with('*'));
     let server = route.and_then(|it| it.rules.as_ref()?.auth_server.as_ref());
     INGRESS_PORTS.contains(&url.port_or_default())
         && server.is_some_and(|it| it.settings.service.is_none())
@@ -217,8 +222,9 @@ async fn ask_service(
 
 async fn ask_outside(
     server: &AuthServer,
-    parts: request::Parts,
+    mut parts: request::Parts,
 ) -> Result<Response<ContainerBody>, String> {
+    (parts.headers).insert(LOOP_MARK, HeaderValue::from_static("1"));
     let url = &server.settings.url;
     let location = server.location().await.ok_or("its address is unknown")?;
     let stream = host_network::run(connect(location.addresses?)).await?;

@@ -25,6 +25,7 @@ use wharfie_sys::listener::{ConnectionPermits, PermitLimits};
 use crate::access_log::AccessLog;
 use crate::backend::Backends;
 use crate::proxy::{Origin, Proxy};
+use crate::rules::auth_server::Location;
 use crate::table::RouteTable;
 use crate::trusted_proxies::Peer;
 
@@ -277,6 +278,27 @@ async fn a_route_cannot_be_its_own_auth_server() {
     site.get("/", &[]).await.is(503);
     let problems = site.table.borrow().route_problems();
     assert!(problems[0].reason.contains("own route"), "{problems:?}");
+}
+
+#[tokio::test]
+async fn an_auth_server_may_have_a_name_below_a_protected_wildcard() {
+    let web = [container().await];
+    let rule = json!({"url": url("sso.a.test", None, "/verify"), "headers": []});
+    let rules = json!({"forward_auth": rule});
+    let site = Site::new(&[
+        route("web/", &web, rules.clone()),
+        route("*.a.test/", &web, rules),
+    ]);
+    let location = Location {
+        addresses: Ok(vec![container().await]),
+        tls: None,
+    };
+    let table = site.table.borrow().clone();
+    for server in table.auth_servers() {
+        server.set_location(location.clone());
+    }
+    site.get("/", &[]).await.is(200);
+    site.get("/", &["X-Wharfie-Forward-Auth: 1"]).await.is(503);
 }
 
 #[tokio::test]
