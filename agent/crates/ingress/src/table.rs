@@ -82,7 +82,7 @@ impl RouteTable {
             let route = Route::new(route, rules, backends);
             table.has_passthrough |= route.has(|it| it.passthrough);
             table.has_protected_paths |=
-                route.path != "/" && route.has(RouteRules::restricts_access);
+                route.path != "/" && route.has(RouteRules::refuses_some_requests);
             routes.push(Arc::new(route));
         }
         for routes in table.routes.values_mut() {

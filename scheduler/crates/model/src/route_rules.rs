@@ -124,6 +124,14 @@ impl RouteRules {
             || self.forward_auth.is_some()
     }
 
+    /// Returns whether a client has a reason to get around the rules.
+    pub fn refuses_some_requests(&self) -> bool {
+        self.restricts_access()
+            || self.rate_limit.is_some()
+            || self.max_body_size.is_some()
+            || self.maintenance.is_some()
+    }
+
     /// Returns whether the containers get HTTP requests through the route.
     pub fn forwards_requests(&self) -> bool {
         !self.passthrough && self.redirect.is_none()

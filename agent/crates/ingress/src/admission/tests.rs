@@ -185,6 +185,21 @@ async fn no_spelling_of_a_path_gets_past_a_password() {
 }
 
 #[tokio::test]
+async fn no_spelling_of_a_path_gets_past_a_limit() {
+    let web = [container().await];
+    let rate = json!({"requests": 1, "period": {"secs": 1, "nanos": 0}, "burst": 1});
+    for rules in [
+        json!({"rate_limit": rate}),
+        json!({"max_body_size": 1}),
+        json!({"maintenance": {}}),
+    ] {
+        let open = route("web/", &web, Value::Null);
+        let site = Site::new(&[open, route("web/login", &web, rules)]);
+        site.get("/LOGIN", &[]).await.is(400);
+    }
+}
+
+#[tokio::test]
 async fn only_a_trusted_proxy_can_name_the_client() {
     let rules = json!({"source_ranges": ["198.51.100.0/24", "10.0.0.0/8"], "hsts": "max-age=1"});
     let site = Site::new(&[route("web/", &[container().await], rules)]);

@@ -28,7 +28,7 @@ impl RouteTable {
             let len = route.path.len();
             let start = path.get(..len);
             len > own_len
-                && route.has(RouteRules::restricts_access)
+                && route.has(RouteRules::refuses_some_requests)
                 && start.is_some_and(|start| start.eq_ignore_ascii_case(&route.path))
                 && matches!(path.as_bytes().get(len), None | Some(b'/'))
         };
