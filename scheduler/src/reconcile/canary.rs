@@ -143,7 +143,12 @@ fn with_new_reports(
     let samples = draft.load().since(&service.id, published.counted_until);
     for (_, sample) in samples.filter(|(_, it)| it.at <= draft.now && !it.load.is_idle()) {
         // The two versions are comparable only while a node splits its requests between them.
-        if sample.load.requests_of(service.version).is_none() || published.share == Share::NONE {
+        // Without any baseline there is nothing to distort, and a repair must still be promoted.
+        let mut versions = sample.load.requests.iter().map(|(version, _)| *version);
+        let has_lost_baseline =
+            analysis.baseline.total > 0 && versions.all(|it| it == service.version);
+        let has_canary = sample.load.requests_of(service.version).is_some();
+        if !has_canary || has_lost_baseline || published.share == Share::NONE {
             continue;
         }
         for (version, counts) in &sample.load.requests {

@@ -197,6 +197,23 @@ fn a_bad_canary_is_kept_without_a_share_if_the_file_asks_for_a_pause() {
 }
 
 #[test]
+fn errors_while_only_the_canary_serves_are_not_held_against_it() {
+    let mut fleet = updating(STEPS);
+    serve(&mut fleet, 10, 200, [0, 0]);
+    let version = fleet.state.service_named("shop", "web").unwrap().version;
+    let mut report = load(&assignment(&fleet), 2000, [100, 100]);
+    for service in report.services.values_mut() {
+        service.requests.retain(|(it, _)| *it == version);
+    }
+    fleet.now = fleet.now.plus(Duration::from_millis(250));
+    report.sequence = fleet.now.as_nanos();
+    let history = Arc::make_mut(&mut fleet.load);
+    assert!(history.record(&fleet.state, &NodeId::new("n1"), report, fleet.now));
+    fleet.settle();
+    assert_eq!(fleet.rollout("web").phase, RolloutPhase::Canary);
+}
+
+#[test]
 fn time_alone_promotes_nothing() {
     let mut fleet = updating(STEPS);
     serve(&mut fleet, 5, 100, [0, 0]);
