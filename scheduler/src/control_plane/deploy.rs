@@ -693,7 +693,9 @@ fn names_only_scaled(options: &DeployOptions) -> bool {
 /// reason to keep its definition.
 fn has_nothing_to_keep(state: &State, service: &Service) -> bool {
     let mut tasks = state.service_tasks(&service.id);
-    !service.is_scheduled() && tasks.all(|task| task.desired == DesiredState::Remove)
+    !service.is_scheduled()
+        && !service.is_asleep()
+        && tasks.all(|task| task.desired == DesiredState::Remove)
 }
 
 /// Checks a service whose number of containers is about to change.
@@ -1045,7 +1047,9 @@ fn orphans(
     if options.orphans == Orphans::Keep {
         let state = draft.state();
         let names = (orphans.iter())
-            .filter(|it| it.is_scheduled() || state.service_tasks(&it.id).next().is_some())
+            .filter(|it| {
+                it.is_scheduled() || it.is_asleep() || state.service_tasks(&it.id).next().is_some()
+            })
             .map(|service| service.spec.name.clone());
         let names: BTreeSet<String> = names.collect();
         return names.into_iter().collect();

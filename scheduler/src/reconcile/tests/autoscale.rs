@@ -356,6 +356,21 @@ fn a_request_wakes_a_service_unless_the_user_has_stopped_it() {
 }
 
 #[test]
+fn no_recreate_keeps_the_definition_of_a_sleeping_service() {
+    let mut site = Site::asleep("web v1");
+    let options = DeployOptions {
+        recreate: Recreate::Never,
+        ..DeployOptions::default()
+    };
+    let stack = site.file("web v2");
+    site.command(Command::Deploy { stack, options }).unwrap();
+    assert!(site.web().is_asleep());
+    site.requests = 1;
+    site.run(2);
+    assert_eq!(site.fleet.serving("web"), "1:v1");
+}
+
+#[test]
 fn a_dependent_starts_while_its_dependency_sleeps() {
     let mut site = Site::asleep("web v1");
     site.up("web v1\nproxy p1 needs web:healthy");

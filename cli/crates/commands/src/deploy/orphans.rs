@@ -25,7 +25,10 @@ impl Orphans {
             let containers = || service.containers.iter();
             if !containers().any(|it| it.one_off && !it.state.is_terminal()) {
                 orphans.unused.push(service.name.clone());
-            } else if service.job.is_some() || containers().any(|it| !it.one_off) {
+            } else if service.job.is_some()
+                || service.is_asleep
+                || containers().any(|it| !it.one_off)
+            {
                 orphans.in_use.push(service.name.clone());
             }
         }
