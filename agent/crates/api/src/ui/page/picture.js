@@ -158,6 +158,7 @@ function settled(service, { wanted, running }, states) {
   if (running === 0 && states.some(([, word]) => word === "completed")) return ["off", "completed"];
   if (running === 0 && states.some(([, word]) => word === CREATED)) return ["off", CREATED];
   if (states.some(([, word]) => word === "paused")) return ["off", "paused"];
+  if (service.is_asleep) return ["off", "asleep"];
   if (wanted === 0 || running === 0) return ["off", "stopped"];
   return states.some(([, word]) => word === "not yet healthy") ? ["busy", "starting"] : ["ok", "running"];
 }

@@ -163,13 +163,13 @@ function actions(service) {
   const phase = service.rollout?.phase;
   const nextShare = service.rollout?.analysis?.next_share;
   const noun = "the update of ";
-  const isStopped = service.wanted === 0;
+  const isStopped = service.wanted === 0 && !service.is_asleep;
   return [
     phase === "canary" && button("Promote", "promote_rollout", { noun, note: nextShare ? `The canaries then get ${nextShare / 100}% of the requests.` : "The remaining containers are replaced as well." }),
     ["updating", "canary"].includes(phase) && button("Pause", "pause_rollout", { noun, note: "Replacements that are in progress finish. The other containers keep their current version." }),
     phase === "paused" && button("Resume", "resume_rollout", { noun, note: "The update continues with the next container." }),
     ["updating", "canary", "paused"].includes(phase) && button("Abort", "abort_rollout", { noun }),
-    !isStopped && button("Restart", "restart"),
+    service.wanted > 0 && button("Restart", "restart"),
     service.is_scalable && button("Scale", "scale", {
       body: { replicas: service.wanted }, field: { label: "Containers", value: service.wanted },
     }),

@@ -240,7 +240,7 @@ impl Model {
         let (action, verb, replicas) = match key {
             _ if self.is_read_only || service.stack.is_empty() => return None,
             'r' => ("restart", "restart", None),
-            's' if wanted == 0 => ("start", "start", None),
+            's' if wanted == 0 && !service.status.is_asleep => ("start", "start", None),
             's' => ("stop", "stop", None),
             'b' => ("rollback", "roll back", None),
             'p' => ("promote_rollout", "promote the canaries of", None),
