@@ -673,4 +673,5 @@ pub fn has_containers(state: &State, service: &Service) -> bool {
     state.service_tasks(&service.id).next().is_some()
         || !active(state, service).is_empty()
         || service.job.as_ref().is_some_and(|job| !job.is_stopped)
+        || service.is_asleep()
 }

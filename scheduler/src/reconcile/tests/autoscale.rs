@@ -21,7 +21,7 @@ use crate::control_plane::command::{Command, DeployOptions, Recreate};
 use crate::control_plane::tests::world::{rollback_of, stack};
 use crate::control_plane::{CommandError, history};
 use crate::plan;
-use crate::reconcile::{ReconcileCache, reconcile};
+use crate::reconcile::{ReconcileCache, reconcile, slot};
 use crate::state::draft::IdGenerator;
 use crate::state::load::LoadHistory;
 use crate::state::{Change, Draft};
@@ -368,6 +368,13 @@ fn no_recreate_keeps_the_definition_of_a_sleeping_service() {
     site.requests = 1;
     site.run(2);
     assert_eq!(site.fleet.serving("web"), "1:v1");
+}
+
+#[test]
+fn a_sleeping_service_holds_on_to_its_volumes_and_networks() {
+    let mut site = Site::asleep("web v1");
+    site.run(WINDOW);
+    assert!(slot::has_containers(&site.fleet.state, &site.web()));
 }
 
 #[test]

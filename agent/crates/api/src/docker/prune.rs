@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use scheduler::backups::failover::SET_ASIDE_LABEL;
 use scheduler::control_plane::command::{RunningContainers, Volumes};
+use scheduler::reconcile::network_users;
 use scheduler::state::State;
 use wharfie_api_types::docker::usage::{
     ContainersPruned, ImagesPruned, NetworksPruned, VolumesPruned,
@@ -160,6 +161,7 @@ fn unused_networks(state: &State, request: &ApiRequest) -> Result<Vec<Arc<Networ
     let until = created_before(&filters)?;
     let unused = state.networks.values().filter(|network| {
         !net::is_used(state, network.id.as_str())
+            && network_users::of(state, network).next().is_none()
             && network.stack.is_none()
             && network.spec.name != DEFAULT_NETWORK
             && network.created_at < until
