@@ -105,11 +105,13 @@ fn start(draft: &mut Draft<'_>, service: &Service, next: &Move) -> Step {
         Err(reason) => return enter(draft, service, next, canceled(reason)),
     };
     let desired = DesiredState::Running;
-    let mut new = slot::make(draft, service, next.slot, desired, None, Some(&next.to));
+    // The node then waits for the container's ports and watches for its exit, as in an update.
+    let replaces = Some(&*old);
+    let mut new = slot::make(draft, service, next.slot, desired, replaces, Some(&next.to));
     // It replaces a running container.
     new.waits_for = WaitsFor::Nothing;
     let stage = MoveStage::Starting {
-        old,
+        old: old.container.clone(),
         new: new.container.clone(),
     };
     draft.set_task(new);
@@ -140,7 +142,7 @@ fn container_to_move(
     draft: &Draft<'_>,
     service: &Service,
     next: &Move,
-) -> Result<ContainerId, String> {
+) -> Result<Arc<Task>, String> {
     let state = draft.state();
     let old = slot::last(state, service, next.slot)
         .filter(|task| task.node.as_ref() == Some(&next.from))
@@ -159,7 +161,7 @@ fn container_to_move(
     let target = node_name(state, &next.to);
     match refusal {
         Some(reason) => Err(format!("node {target} cannot take it: {reason}")),
-        None => Ok(old.container.clone()),
+        None => Ok(Arc::clone(old)),
     }
 }
 

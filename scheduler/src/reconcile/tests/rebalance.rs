@@ -115,6 +115,14 @@ fn moves_the_fewest_replicas() {
 }
 
 #[test]
+fn the_target_node_learns_that_the_container_replaces_another() {
+    let mut fleet = crowded("n1\nn2", "web v1 x2");
+    finish(&mut fleet);
+    let tasks = fleet.state.tasks.values();
+    assert_eq!(tasks.filter(|it| it.replaces.is_some()).count(), 1);
+}
+
+#[test]
 fn single_replicas_move_only_to_even_out_the_nodes() {
     check("n1\nn2", "api v1\nweb v1", 1, "n1: web.1 | n2: api.1");
     check(
