@@ -65,7 +65,7 @@ pub async fn run(
                 let assignment = announced.borrow_and_update().clone();
                 remotes.follow(&assignment, Instant::now());
             }
-            _ = rounds.tick(), if !remotes.is_empty() => {
+            _ = rounds.tick(), if !remotes.is_empty() || !detectors.is_empty() => {
                 let is_alone = matches!(*manager_link.borrow(), ManagerLink::Lost);
                 let targets = remotes.targets(is_alone);
                 detectors.retain(|target, _| targets.contains(target));
