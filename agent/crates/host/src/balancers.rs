@@ -49,8 +49,9 @@ pub(super) async fn run(host: Weak<LinuxHost>, mut announced: watch::Receiver<Ar
             host.balance_host(&assignment.networks),
             host.balance_all(),
         );
-        let is_applied = is_published && is_routed && is_host_balanced && is_balanced;
-        if is_published && is_balanced && ended != routing.unreachable {
+        let has_rules = is_published && is_host_balanced && is_balanced;
+        let is_applied = has_rules && is_routed;
+        if has_rules && ended != routing.unreachable {
             ended = routing.unreachable.clone();
             host.end_flows(&ended).await;
         }
