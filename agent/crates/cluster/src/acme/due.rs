@@ -46,8 +46,8 @@ pub(super) fn job(
         }
     }
     let may_clean_up = last_run.is_none_or(|at| now.since(at) >= CLEAN_UP_INTERVAL);
-    if !known.dns_records.is_empty() && may_clean_up {
-        return Some(Job::CleanUp);
+    if !known.dns_records.is_empty() {
+        return may_clean_up.then_some(Job::CleanUp);
     }
     // A valid certificate is kept because the next deployment may use it.
     (wanted.is_none() && known.not_after <= now).then_some(Job::Remove)
@@ -175,6 +175,8 @@ mod tests {
         let none = RenewalTimes::default();
         let just_tried = job(Some(&known), Some(AcmeDns), &none, Some(day(101)), day(101));
         assert_eq!(just_tried, None);
+        let has_failed = job(Some(&known), None, &none, Some(day(190)), day(190));
+        assert_eq!(has_failed, None);
     }
 
     #[test]
