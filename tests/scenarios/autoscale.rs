@@ -77,6 +77,7 @@ fn a_service_sleeps_wakes_and_grows_with_its_requests() {
         .says("Nothing to do");
     host.compose("app", &file, "up -d --wait").succeeds();
     host.wharfie("-p app ps").says("web: asleep");
+    host.wharfie("ls").says("asleep(1)");
 
     // The start takes longer than any other request waits for a container.
     std::fs::write(&delay, "11").unwrap();

@@ -97,6 +97,15 @@ fn list(context: &Context) -> ApiResult<Json<Vec<StackSummary>>> {
         };
         *summary.containers.entry(phase.to_owned()).or_default() += 1;
     }
+    let asleep = state.services.values().filter(|it| it.is_asleep());
+    for name in asleep.filter_map(|service| service.stack.as_ref()) {
+        let summary = stacks.entry(name.clone()).or_default();
+        summary.name.clone_from(name);
+        if let Some(record) = state.stacks.get(name) {
+            summary.config_files.clone_from(&record.config_files);
+        }
+        *summary.containers.entry("asleep".to_owned()).or_default() += 1;
+    }
     Ok(Json(stacks.into_values().collect::<Vec<_>>()))
 }
 

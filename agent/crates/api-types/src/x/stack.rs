@@ -137,7 +137,7 @@ pub struct RunCreated {
 #[serde(default)]
 pub struct StackSummary {
     pub name: String,
-    /// The number of containers in each of Docker's states.
+    /// The number of containers in each of Docker's states. Each sleeping service counts once as `asleep`.
     pub containers: BTreeMap<String, u32>,
     pub config_files: Vec<String>,
 }

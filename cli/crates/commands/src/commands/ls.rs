@@ -71,8 +71,12 @@ impl Args {
             });
         }
         if !self.all {
-            let runs =
-                |state: &str| matches!(state, "running" | "restarting" | "paused" | "unknown");
+            let runs = |state: &str| {
+                matches!(
+                    state,
+                    "running" | "restarting" | "paused" | "unknown" | "asleep"
+                )
+            };
             for stack in &mut stacks {
                 stack.containers.retain(|state, _| runs(state));
             }
