@@ -627,6 +627,7 @@ fn set_service(
     }
     if cause == DeploymentCause::Up && (replace || service.spec.mode != old.spec.mode) {
         canary::check_scale(draft.state(), &service)?;
+        canary::check_protocols(draft.state(), &service)?;
     }
     if options.anonymous_volumes == AnonymousVolumes::TakeOver {
         mode::keeps_anonymous_volumes(draft.state(), &old, &service)?;

@@ -222,6 +222,10 @@ pub enum CommandError {
     )]
     NoBaseline { service: String, canaries: u32 },
     #[error(
+        "cannot split the requests of service `{service}`: the update changes the `protocol` of a route"
+    )]
+    CanaryProtocol { service: String },
+    #[error(
         "cannot add replicas to service `{service}` until its update has finished: its `per_replica` steps already belong to the new version"
     )]
     StepsAhead { service: String },
@@ -527,6 +531,7 @@ impl CommandError {
             Self::NoBaseline { canaries, .. } => Some(format!(
                 "Give the service more containers than {canaries}, or remove `traffic` from its `canary`."
             )),
+            Self::CanaryProtocol { .. } => Some("Remove `traffic` from its `canary` for this update.".into()),
             Self::OnlyCanaries { service, .. } => Some(format!(
                 "First run `wharfie rollout promote {service}` or `wharfie rollout abort {service}`."
             )),

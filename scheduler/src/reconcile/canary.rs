@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use wharfie_model::canary::{CanaryAnalysis, Share, TrafficRules};
 use wharfie_model::deployment::Deployment;
+use wharfie_model::http_route::HttpRoute;
 use wharfie_model::rollout::RolloutPhase;
 use wharfie_model::service::Service;
 use wharfie_model::time::Timestamp;
@@ -68,6 +69,22 @@ pub(crate) fn check_scale(state: &State, service: &Service) -> Result<(), Comman
             service: service.spec.name.clone(),
             canaries: canary.replicas,
         });
+    }
+    Ok(())
+}
+
+/// Rejects an update whose canaries would get no requests: a route speaks only one protocol at a time.
+pub(crate) fn check_protocols(state: &State, service: &Service) -> Result<(), CommandError> {
+    let serving = (state.service_tasks(&service.id)).filter(|task| slot::is_serving(task));
+    let mut old = (serving.filter_map(|task| service.versions.get(&task.version)))
+        .flat_map(|spec| &spec.routes);
+    let is_changed = |old: &HttpRoute| {
+        (service.spec.routes.iter())
+            .any(|new| new.host == old.host && new.path == old.path && new.protocol != old.protocol)
+    };
+    if service.split_traffic().is_some() && old.any(is_changed) {
+        let service = service.spec.name.clone();
+        return Err(CommandError::CanaryProtocol { service });
     }
     Ok(())
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use wharfie_model::assignment::Assignment;
+use wharfie_model::http_route::BackendProtocol;
 use wharfie_model::id::NodeId;
 use wharfie_model::load::{LoadReport, RequestCounts, ServiceLoad};
 use wharfie_model::rollout::RolloutPhase;
@@ -275,6 +276,16 @@ fn the_canaries_are_never_all_that_a_service_has() {
             "{result:?}"
         );
     }
+}
+
+#[test]
+fn requests_are_not_split_between_two_protocols() {
+    let mut stack = stack("shop", &format!("web v3 {STEPS}"));
+    stack.services.get_mut("web").unwrap().routes[0].protocol = BackendProtocol::H2c;
+    let options = DeployOptions::default();
+    let result = updating(STEPS).command(Command::Deploy { stack, options });
+    let is_refused = matches!(result, Err(CommandError::CanaryProtocol { .. }));
+    assert!(is_refused, "{result:?}");
 }
 
 #[test]
