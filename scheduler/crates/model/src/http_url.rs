@@ -46,7 +46,8 @@ impl FromStr for HttpUrl {
             Some(("https", rest)) => (true, rest),
             _ => return Err(InvalidUrl),
         };
-        let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
+        let (authority, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
+        let path = path.strip_prefix('/').unwrap_or(path);
         let (host, port) = match authority.rsplit_once(':') {
             Some((host, port)) if !authority.ends_with(']') => {
                 (host, Some(port.parse().map_err(|_| InvalidUrl)?))
@@ -101,7 +102,6 @@ mod tests {
             "http://",
             "http://ann@a.test",
             "http://a.test:0",
-            "http://a.test?b",
             "http://a.test/a b",
             "http://a.test/#a",
         ] {

@@ -5,6 +5,7 @@
 //! ingress: [{host: app.example.com, path: /api, port: 8000, tls: off}]
 //! ```
 
+mod redirects;
 mod rules;
 mod values;
 

@@ -16,14 +16,16 @@ impl Resolver<'_> {
     ) -> BTreeMap<String, ServiceSpec> {
         let model = self.model;
         let services = model.get("services").into_iter().flat_map(Node::entries);
-        services
+        let services = services
             .map(|(name, entry)| {
                 (
                     name.to_owned(),
                     self.service(name, &entry.node, secrets, configs),
                 )
             })
-            .collect()
+            .collect();
+        self.check_redirects(&services);
+        services
     }
 
     /// Reports runtimes other than our own, which goes by several names because it replaces runc.

@@ -85,7 +85,9 @@ fn a_rule_that_cannot_work_is_an_error_with_its_line() {
         ("rate_limit: 10", "`rate_limit` must be a number of requests in at most a day"),
         ("rate_limit: {rate: 1/s, brust: 2}", "`rate_limit` has no setting `brust`"),
         ("redirect: b.com", "`redirect` needs a URL with `http://` or `https://`"),
-        ("redirect: 'https://a.com'", "the route redirects to itself"),
+        ("redirect: 'https://a.com'", "the redirect leads to an endless loop"),
+        ("redirect: 'https://a.com/new'", "the redirect leads to an endless loop"),
+        ("redirect: 'https://b.com?c=d'", "the URL of `redirect` cannot have a query"),
         ("redirect: 'https://b.com', port: 80", "`port` cannot be combined with `redirect`"),
         ("strip_prefix: true", "`strip_prefix` needs a `path` that begins with the prefix"),
         ("tls: passthrough, basic_auth: users", "`basic_auth` cannot be combined with `tls: passthrough`"),
@@ -100,6 +102,20 @@ fn a_rule_that_cannot_work_is_an_error_with_its_line() {
     check(
         "[{host: a.com, path: /api, strip_prefix: true}, {host: a.com, path: /admin, basic_auth: users}]",
         "`strip_prefix` lets every client past the rules of a.com/admin",
+    );
+}
+
+#[test]
+fn redirects_are_followed_through_all_routes() {
+    let endless = "the redirect leads to an endless loop";
+    check("{host: '*.a.com', redirect: 'http://www.a.com'}", endless);
+    check(
+        "{host: '*.test', redirect: 'http://auth.test'}",
+        "*.test, tls: off, redirect: http://auth.test/ (308)",
+    );
+    check(
+        "[{host: a.test, redirect: 'http://a.test/new'}, {host: a.test, path: /new, port: 80}]",
+        "a.test, tls: off, redirect: http://a.test/new (308)\na.test/new to port 80, tls: off",
     );
 }
 

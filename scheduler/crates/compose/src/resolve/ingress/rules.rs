@@ -159,7 +159,7 @@ impl Resolver<'_> {
     }
 }
 
-fn entries(service: &Node) -> &[Node] {
+pub(super) fn entries(service: &Node) -> &[Node] {
     let ingress = service
         .get(Allowances::KEY)
         .and_then(|it| it.get("ingress"));
@@ -188,19 +188,11 @@ fn check_route(entry: &Node, route: &HttpRoute) -> Parsed<()> {
             return refuse(entry, name, title, help);
         }
     }
-    if let Some(redirect) = &rules.redirect {
+    if rules.redirect.is_some() {
         names.extend(entry.get("port").map(|_| "port"));
         if let Some(name) = names.iter().find(|name| !WITH_REDIRECT.contains(name)) {
             let title = format!("`{name}` cannot be combined with `redirect`");
             return refuse(entry, name, title, "no request reaches a container");
-        }
-        let url = &redirect.url;
-        if url.host == route.host
-            && url.port.is_none_or(|port| [80, 443].contains(&port))
-            && url.path.trim_end_matches('/') == route.path.trim_end_matches('/')
-        {
-            let help = "a route with a certificate already redirects HTTP to HTTPS";
-            return refuse(entry, "redirect", "the route redirects to itself", help);
         }
     }
     if rules.basic_auth.is_some() && rules.forward_auth.is_some() {
