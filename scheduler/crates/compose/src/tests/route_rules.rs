@@ -103,6 +103,10 @@ fn a_rule_that_cannot_work_is_an_error_with_its_line() {
         "[{host: a.com, path: /api, strip_prefix: true}, {host: a.com, path: /admin, basic_auth: users}]",
         "`strip_prefix` lets every client past the rules of a.com/admin",
     );
+    check(
+        "[{host: '*.a.com', path: /admin, basic_auth: users}, {host: b.a.com}]",
+        "b.a.com lets every client past the rules of *.a.com/admin",
+    );
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Resolves the rules of a route, and reports those that cannot work or contradict each other.
 
 use wharfie_model::htpasswd;
-use wharfie_model::http_route::{HttpRoute, RouteTls};
+use wharfie_model::http_route::{HttpRoute, RouteTls, wildcard};
 use wharfie_model::route_rules::{ForwardAuth, RouteRules};
 use wharfie_model::source_ranges::SourceRanges;
 
@@ -118,7 +118,8 @@ impl Resolver<'_> {
             let mut others = (routes.iter())
                 .filter(|other| other.host == route.host && other.path != route.path);
             let result = check_route(entry, route)
-                .and_then(|()| others.try_for_each(|other| check_pair(entry, route, other)));
+                .and_then(|()| others.try_for_each(|other| check_pair(entry, route, other)))
+                .and_then(|()| check_wildcard(entry, route, routes));
             self.report_rule(result);
         }
     }
@@ -222,6 +223,35 @@ fn is_normalized(path: &str) -> bool {
         && !path.contains(['%', ';', '\\'])
         && !path.contains("//")
         && !path.split('/').any(|it| matches!(it, "." | ".."))
+}
+
+/// Checks that an open route does not take a protected path away from the wildcard of its domain.
+fn check_wildcard(entry: &Node, route: &HttpRoute, routes: &[HttpRoute]) -> Parsed<()> {
+    let pattern = wildcard(&route.host).filter(|it| *it != route.host);
+    let takes = |path: &str| {
+        let own = routes
+            .iter()
+            .filter(|it| it.host == route.host && is_below(path, &it.path));
+        path != route.path && own.max_by_key(|it| it.path.len()) == Some(route)
+    };
+    let is_bypassed = |other: &&HttpRoute| {
+        Some(&other.host) == pattern.as_ref()
+            && other.rules.restricts_access()
+            && other.port == route.port
+            && takes(&other.path)
+    };
+    match routes.iter().find(is_bypassed) {
+        Some(HttpRoute { host, path, .. }) if !route.rules.restricts_access() => {
+            let title = format!(
+                "{} lets every client past the rules of {host}{path}",
+                route.host
+            );
+            let help =
+                "a domain takes precedence over its wildcard: give it a route for that path too";
+            refuse(entry, "host", title, help)
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Checks a route against another one with the same domain.
