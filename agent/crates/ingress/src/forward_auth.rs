@@ -85,15 +85,19 @@ pub(super) async fn check(
     Err(reply)
 }
 
-/// Many applications read `_` as `-`.
+/// Many applications read `_` as `-`, and some read any other punctuation that way too.
+fn spelled_plainly(name: &HeaderName) -> String {
+    (name.as_str()).replace(|letter: char| !letter.is_ascii_alphanumeric(), "-")
+}
+
 fn remove_all_spellings(headers: &mut HeaderMap, name: &HeaderName) {
-    let name = name.as_str().replace('_', "-");
+    let name = spelled_plainly(name);
     remove_if(headers, |other| other == name);
 }
 
 fn remove_if(headers: &mut HeaderMap, is_removed: impl Fn(&str) -> bool) {
     let names = headers.keys();
-    let names = names.filter(|name| is_removed(&name.as_str().replace('_', "-")));
+    let names = names.filter(|name| is_removed(&spelled_plainly(name)));
     for name in Vec::from_iter(names.cloned()) {
         headers.remove(name);
     }

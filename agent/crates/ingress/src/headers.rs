@@ -81,13 +81,14 @@ pub(super) fn join_cookies(headers: &mut HeaderMap) {
     }
 }
 
-/// Returns whether a header tells an application about its client. Many applications read `_` as
-/// `-`.
+/// Returns whether a header tells an application about its client. Many applications read `_` and
+/// other punctuation as `-`.
 fn is_about_client(name: &HeaderName) -> bool {
     let name = name.as_str().as_bytes();
     let begins_with = |known: &str| {
-        let is_same =
-            |(letter, known): (&u8, u8)| *letter == known || (*letter, known) == (b'_', b'-');
+        let is_same = |(letter, known): (&u8, u8)| {
+            *letter == known || known == b'-' && !letter.is_ascii_alphanumeric()
+        };
         name.len() >= known.len() && name.iter().zip(known.bytes()).all(is_same)
     };
     let is = |known: &str| name.len() == known.len() && begins_with(known);
