@@ -15,6 +15,7 @@ mod takeover;
 pub(super) use check::{Used, ports_are_free, rollback_is_possible};
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem::discriminant;
 use std::sync::Arc;
 
 use wharfie_model::deployment::DeploymentCause;
@@ -65,6 +66,9 @@ pub(super) fn deploy_because(
     cause: DeploymentCause,
 ) -> Result<Reply, CommandError> {
     let before = draft.state().clone();
+    if options.recreate == Recreate::Never && names_only_scaled(options) {
+        keep_deployed_settings(&before, &mut stack);
+    }
     steps::keep_deployed(&before, &mut stack, options);
     let selected = select(&stack, options)?;
     scale(&mut stack, options)?;
@@ -682,6 +686,26 @@ fn keeps_definition(state: &State, service: &Service, options: &DeployOptions) -
         && (names_only_scaled(options)
             || !has_nothing_to_keep(state, service)
             || steps::owner(state, service).is_some_and(|owner| !has_nothing_to_keep(state, owner)))
+}
+
+/// Replaces the file's settings with the deployed ones, where they would apply without new
+/// containers. `scale` may run with other variables than `up` did, and must not open a route.
+fn keep_deployed_settings(state: &State, stack: &mut Stack) {
+    for old in state
+        .stack_services(&stack.name)
+        .filter(|it| it.removal.is_none())
+    {
+        let Some(spec) = stack.services.get_mut(&old.spec.name) else {
+            continue;
+        };
+        let old = ServiceSpec::clone(&old.spec);
+        (spec.routes, spec.endpoint_mode) = (old.routes, old.endpoint_mode);
+        (spec.update, spec.rollback, spec.policy) = (old.update, old.rollback, old.policy);
+        (spec.placement, spec.labels) = (old.placement, old.labels);
+        if spec.schedule == old.schedule && discriminant(&spec.mode) == discriminant(&old.mode) {
+            spec.restart = old.restart;
+        }
+    }
 }
 
 /// Returns whether the deployment names services and scales each of them, as `scale` does.

@@ -13,7 +13,7 @@ use wharfie_model::task_report::Report;
 
 use super::fleet::{Fleet, Leader};
 use crate::assignment::AssignmentInputs;
-use crate::control_plane::command::{Command, DeployOptions};
+use crate::control_plane::command::{Command, DeployOptions, Recreate};
 use crate::control_plane::tests::world::{World, node, stack};
 use crate::control_plane::{CommandError, Input, history};
 use crate::status;
@@ -276,6 +276,33 @@ fn the_canaries_are_never_all_that_a_service_has() {
             "{result:?}"
         );
     }
+}
+
+#[test]
+fn scale_applies_no_other_setting_of_the_file() {
+    let mut fleet = updating(STEPS);
+    let spec = |fleet: &Fleet| {
+        fleet
+            .state
+            .service_named("shop", "web")
+            .unwrap()
+            .spec
+            .clone()
+    };
+    let (before, stack) = (spec(&fleet), stack("shop", "web v3 x3"));
+    let options = DeployOptions {
+        services: vec!["web".to_owned()],
+        recreate: Recreate::Never,
+        scale: [("web".to_owned(), 4)].into(),
+        ..DeployOptions::default()
+    };
+    fleet.command(Command::Deploy { stack, options }).unwrap();
+    let after = spec(&fleet);
+    assert_eq!(
+        (&after.routes, &after.policy),
+        (&before.routes, &before.policy)
+    );
+    assert_ne!(after.mode, before.mode);
 }
 
 #[test]
