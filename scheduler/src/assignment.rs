@@ -250,6 +250,7 @@ fn assigned(state: &State, service: &Service, spec: &ServiceSpec, task: &Task) -
         desired: task.desired,
         stop: stop_request(service, task),
         uses_ingress: published::uses_ingress(state, service, spec),
+        routed_ports: spec.routes.iter().filter_map(|route| route.port).collect(),
         resources: task.resources.clone(),
         interfaces: interfaces(state, &spec.container, &task.attachments),
         virtual_addresses: virtual_addresses(service, task),

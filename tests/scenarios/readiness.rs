@@ -71,6 +71,23 @@ fn a_slow_server_without_a_health_check_is_updated_without_an_outage() {
 }
 
 #[test]
+fn an_update_waits_for_a_port_that_only_a_domain_names() {
+    let host = Host::new();
+    let up = |seconds: u32, port: u16| {
+        let script = format!("sleep {seconds}; httpd -f -h /etc -p {port}");
+        let route = format!("x-wharfie: {{ingress: {{host: web.test, port: {port}}}}}");
+        (host.compose("app", &file(&script, &route), "up -d")).succeeds()
+    };
+    up(0, 80);
+    let request = "curl -sS --fail -H Host:web.test http://127.0.0.1/hostname";
+    host.shell(request).succeeds();
+    for port in [80, 81] {
+        up(4, port).says("waiting for its ports");
+    }
+    host.wharfie("-p app down -t0").succeeds();
+}
+
+#[test]
 fn a_connection_that_is_in_use_holds_an_update_and_the_progress_says_so() {
     let host = Host::new();
     let up = |script: &str| {

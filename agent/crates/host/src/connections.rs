@@ -32,27 +32,6 @@ const OPEN_STATES: [u8; 6] = [0x01, 0x03, 0x04, 0x08, 0x09, 0x0b];
 const LISTEN: u8 = 0x0a;
 
 impl LinuxHost {
-    /// Returns the TCP ports that a container's definition, its domains and its image declare.
-    pub(super) fn listeners(&self, run: &Run, image: Option<&Image>, pid: u32) -> Listeners {
-        let (task, assignment) = (&run.task, self.announced_tx.borrow().clone());
-        let mut ports = task.spec.tcp_ports(
-            image
-                .into_iter()
-                .flat_map(|it| &it.config.defaults.exposed_ports),
-        );
-        let routes = assignment
-            .http
-            .routes
-            .iter()
-            .filter(|it| it.service == task.service && it.stack == task.stack);
-        ports.extend(
-            routes
-                .flat_map(|route| &route.backends)
-                .map(|backend| backend.port()),
-        );
-        Listeners { pid, ports }
-    }
-
     /// Returns when the container has had no open connection for a moment, or after `limit`. A connection
     /// that has been idle for `limit` does not count. Reports when only idle connections are left.
     pub(super) async fn drain(&self, container: &ContainerId, limit: Duration) {
@@ -122,6 +101,16 @@ pub(super) struct Listeners {
 }
 
 impl Listeners {
+    /// Returns the TCP ports that a container's definition, its domains and its image declare.
+    pub(super) fn declared(run: &Run, image: Option<&Image>, pid: u32) -> Self {
+        let exposed = image
+            .into_iter()
+            .flat_map(|it| &it.config.defaults.exposed_ports);
+        let mut ports = run.task.spec.tcp_ports(exposed);
+        ports.extend(&run.task.routed_ports);
+        Self { pid, ports }
+    }
+
     /// Returns false if the container declares ports, but does not listen on any port yet.
     pub(super) async fn may_be_ready(&self) -> bool {
         self.ports.is_empty() || !listening_ports(self.pid).await.is_empty()

@@ -63,7 +63,11 @@ impl LinuxHost {
             return true;
         }
         let recorded = async {
-            let former = |port: &u16| self.former_target(run, *port).unwrap_or(*port);
+            let former = |port: &u16| {
+                (self.former_target(run, *port))
+                    .or_else(|| self.former_routed_port(run, *port))
+                    .unwrap_or(*port)
+            };
             let accepted = accepted_ports(
                 pid,
                 &others,
@@ -113,6 +117,19 @@ impl LinuxHost {
         )
     }
 
+    /// Returns the port that the service's domains lead to until this version takes them over.
+    fn former_routed_port(&self, run: &Run, port: u16) -> Option<u16> {
+        let (assignment, others) = (self.announced_tx.borrow(), other_containers(run));
+        let backends = assignment.http.routes.iter().flat_map(|it| &it.backends);
+        let ports = backends
+            .filter(|it| others.contains(&it.ip()))
+            .map(SocketAddr::port);
+        let mut former = ports.filter(|it| !run.task.routed_ports.contains(it));
+        former
+            .next()
+            .filter(|_| run.task.routed_ports.contains(&port))
+    }
+
     pub(super) async fn wait_until_ready(&self, run: &Run) {
         let pid = self.running().get(&run.task.container).map(|it| it.pid);
         let Some((pid, awaited)) = pid.zip(self.awaited_ports(run).await) else {
@@ -124,7 +141,8 @@ impl LinuxHost {
         } else {
             STANDBY_TIMEOUT
         };
-        let published = &awaited & &run.task.spec.ports.iter().map(|port| port.target).collect();
+        let targets = run.task.spec.ports.iter().map(|port| port.target);
+        let published = &awaited & &targets.chain(run.task.routed_ports.clone()).collect();
         let has_begun =
             |listening: &BTreeSet<u16>| !listening.is_empty() && listening.is_superset(&published);
         if has_begun(&wait_for(pid, limit, has_begun).await) {

@@ -132,7 +132,7 @@ impl LinuxHost {
                 }
                 self.watch_for_exit(task, pid);
                 self.forget_health(&task.container).await;
-                let listeners = self.listeners(run, Some(&image), pid);
+                let listeners = Listeners::declared(run, Some(&image), pid);
                 let health = self.register(run, &defaults, listeners.clone(), started_at, None);
                 self.balance_again(run, pid).await;
                 let is_ready = health.is_some() || self.is_ready_soon(run, listeners).await;
@@ -335,7 +335,7 @@ impl LinuxHost {
             };
         }
         let own = self.own_image(id).await?;
-        let listeners = self.listeners(run, own.as_deref(), pid);
+        let listeners = Listeners::declared(run, own.as_deref(), pid);
         let defaults = match own.map_or_else(|| self.image_of_spec(run), Ok) {
             Ok(image) => Self::image_defaults(&image),
             // A missing image does not affect the running container.

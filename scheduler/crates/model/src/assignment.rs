@@ -106,6 +106,9 @@ pub struct AssignedTask {
     /// ingress network. See [`Assignment::published`].
     #[serde(default)]
     pub uses_ingress: bool,
+    /// The container's ports that the HTTP ingress sends requests to.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub routed_ports: BTreeSet<u16>,
     /// Granted generic resources of the node, as in [`Task::resources`]; the container's environment
     /// contains them too.
     ///
