@@ -5,9 +5,10 @@
 //! | responds with 5xx, or with the gRPC status of a server error | an error |
 //! | refuses or closes the connection, even if another container then responds | an error |
 //! | has not responded when the client gives up, after a second or more | an error |
+//! | has not responded yet, and should have | overdue, until it ends |
 //! | is on a host that has stopped responding | nothing: the version is not the cause |
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::mem;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -27,22 +28,40 @@ const GRPC_SERVER_ERRORS: [&str; 6] = ["2", "4", "12", "13", "14", "15"];
 /// The counts of all measured versions. They outlive the routing tables.
 #[derive(Debug, Default)]
 pub(super) struct Meters {
-    counts: BTreeMap<(ServiceId, u64), Arc<Mutex<RequestCounts>>>,
+    counts: BTreeMap<(ServiceId, u64), Arc<Mutex<Tally>>>,
     /// When the counts were last taken, or the first meter was created.
     since: Option<Instant>,
+}
+
+/// The requests of one version.
+#[derive(Debug, Default)]
+struct Tally {
+    counts: RequestCounts,
+    /// When each request in flight becomes overdue, by its number. It is removed then.
+    due_at: HashMap<u64, Instant>,
+    next_number: u64,
 }
 
 /// Counts the requests of one version.
 #[derive(Clone, Debug)]
 pub(super) struct Meter {
-    counts: Arc<Mutex<RequestCounts>>,
+    tally: Arc<Mutex<Tally>>,
     max_latency: Option<Duration>,
 }
 
 /// A request that waits for its response. It is dropped if the client gives up.
 pub(super) struct Measurement {
-    meter: Option<Meter>,
+    meter: Meter,
+    number: u64,
     started: Instant,
+    outcome: Outcome,
+}
+
+enum Outcome {
+    Abandoned,
+    Success,
+    Error,
+    Discarded,
 }
 
 impl Meters {
@@ -55,7 +74,7 @@ impl Meters {
         self.since.get_or_insert_with(Instant::now);
         let counts = self.counts.entry((service.clone(), version)).or_default();
         Meter {
-            counts: counts.clone(),
+            tally: counts.clone(),
             max_latency,
         }
     }
@@ -74,50 +93,70 @@ impl Meters {
         }
         for ((service, version), counts) in &self.counts {
             let load = report.services.entry(service.clone()).or_default();
-            (load.requests).push((*version, mem::take(&mut *counts.lock())));
+            (load.requests).push((*version, counts.lock().take(Instant::now())));
         }
         self.forget_unused();
         report
     }
 }
 
+impl Tally {
+    /// Returns the counts, with the requests that have become overdue.
+    fn take(&mut self, now: Instant) -> RequestCounts {
+        let before = self.due_at.len();
+        self.due_at.retain(|_, due_at| *due_at > now);
+        self.counts.overdue = (before - self.due_at.len()) as u64;
+        mem::take(&mut self.counts)
+    }
+}
+
 impl Meter {
     pub(super) fn start(&self) -> Measurement {
+        let (started, mut tally) = (Instant::now(), self.tally.lock());
+        let number = tally.next_number;
+        tally.next_number += 1;
+        let due_at = started.checked_add(self.max_latency.unwrap_or(MIN_PATIENCE));
+        tally.due_at.insert(number, due_at.unwrap_or(started));
         Measurement {
-            meter: Some(self.clone()),
-            started: Instant::now(),
+            meter: self.clone(),
+            number,
+            started,
+            outcome: Outcome::Abandoned,
         }
-    }
-
-    fn count(&self, latency: Duration, is_error: bool) {
-        let mut counts = self.counts.lock();
-        counts.count(latency);
-        counts.errors += u64::from(is_error);
-        counts.slow += u64::from(self.max_latency.is_some_and(|limit| latency > limit));
     }
 }
 
 impl Measurement {
     /// Counts the request with the container's response, or as an error if there is none.
     pub(super) fn finish<B>(mut self, response: Option<&Response<B>>) {
-        if let Some(meter) = self.meter.take() {
-            meter.count(self.started.elapsed(), response.is_none_or(is_error));
-        }
+        let is_error = response.is_none_or(is_error);
+        self.outcome = if is_error {
+            Outcome::Error
+        } else {
+            Outcome::Success
+        };
     }
 
     /// Leaves out a request whose failure says nothing about the container.
     pub(super) fn discard(mut self) {
-        self.meter = None;
+        self.outcome = Outcome::Discarded;
     }
 }
 
 impl Drop for Measurement {
     fn drop(&mut self) {
-        if let Some(meter) = &self.meter
-            && self.started.elapsed() >= MIN_PATIENCE
-        {
-            meter.count(self.started.elapsed(), true);
-        }
+        let (latency, tally) = (self.started.elapsed(), &mut *self.meter.tally.lock());
+        let counts = &mut tally.counts;
+        counts.overdue_ended += u64::from(tally.due_at.remove(&self.number).is_none());
+        let is_error = match self.outcome {
+            Outcome::Success => false,
+            Outcome::Error => true,
+            Outcome::Abandoned if latency >= MIN_PATIENCE => true,
+            Outcome::Abandoned | Outcome::Discarded => return,
+        };
+        counts.count(latency);
+        counts.errors += u64::from(is_error);
+        counts.slow += u64::from(self.meter.max_latency.is_some_and(|limit| latency > limit));
     }
 }
 
@@ -151,12 +190,31 @@ mod tests {
         }
         meter.start().finish::<()>(None);
         meter.start().discard();
-        meter.count(Duration::from_secs(61), false);
+        let mut slow = meter.start();
+        slow.started -= Duration::from_secs(61);
+        slow.finish(Some(&Response::new(())));
         assert_eq!(take(&mut meters), Some([7, 3, 1]));
         assert_eq!(take(&mut meters), Some([0, 0, 0]));
         drop(meter);
         meters.forget_unused();
         assert_eq!(take(&mut meters), None);
+    }
+
+    #[test]
+    fn a_request_is_overdue_until_it_ends() {
+        let meter = Meters::default().meter(&ServiceId::new("web"), 1, None);
+        let mut sum = RequestCounts::default();
+        let mut waiting_after = |time: Duration| {
+            sum.merge(&meter.tally.lock().take(Instant::now() + time));
+            sum.waiting()
+        };
+        let measurement = meter.start();
+        assert_eq!(
+            [waiting_after(MIN_PATIENCE), waiting_after(MIN_PATIENCE)],
+            [1, 1]
+        );
+        measurement.discard();
+        assert_eq!(waiting_after(MIN_PATIENCE), 0);
     }
 
     #[test]

@@ -72,6 +72,10 @@ pub struct RequestCounts {
     pub errors: u64,
     /// Requests that took longer than the route's latency limit, if it has one.
     pub slow: u64,
+    /// Requests that were found still waiting after that limit, or after a second if there is none.
+    pub overdue: u64,
+    /// Overdue requests that have ended since. The other counts include a request only then.
+    pub overdue_ended: u64,
     /// Requests by the time until the response headers: up to 1, 2, 5, 10, 20, 50, 100, 200, 300
     /// and 500 ms, up to 1, 2, 5, 10 and 30 s, and longer.
     pub by_latency: [u64; LATENCY_BOUNDS_MILLIS.len() + 1],
@@ -91,7 +95,9 @@ pub struct MeasuredRoute {
 impl ServiceLoad {
     /// Returns whether nothing has happened. Such a report is not urgent.
     pub fn is_idle(&self) -> bool {
-        self.requests.iter().all(|(_, counts)| counts.total == 0)
+        self.requests
+            .iter()
+            .all(|(_, counts)| *counts == RequestCounts::default())
             && (self.in_flight).is_none_or(|it| it.time.is_zero() && it.waiting == 0)
             && self.cpu_millis.is_empty()
     }
@@ -111,10 +117,17 @@ impl RequestCounts {
         self.by_latency[LATENCY_BOUNDS_MILLIS.partition_point(is_below)] += 1;
     }
 
+    /// Returns the overdue requests that have not ended.
+    pub fn waiting(&self) -> u64 {
+        self.overdue.saturating_sub(self.overdue_ended)
+    }
+
     pub fn merge(&mut self, other: &Self) {
         self.total = self.total.saturating_add(other.total);
         self.errors = self.errors.saturating_add(other.errors);
         self.slow = self.slow.saturating_add(other.slow);
+        self.overdue = self.overdue.saturating_add(other.overdue);
+        self.overdue_ended = self.overdue_ended.saturating_add(other.overdue_ended);
         for (own, other) in self.by_latency.iter_mut().zip(other.by_latency) {
             *own = own.saturating_add(other);
         }

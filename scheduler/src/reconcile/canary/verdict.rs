@@ -50,7 +50,7 @@ enum Finding {
 
 pub(crate) fn of(rules: &TrafficRules, analysis: &CanaryAnalysis) -> Verdict {
     let requests = analysis.canary.total;
-    let errors = compare(analysis, |counts| counts.errors, rules.max_error_rate);
+    let errors = compare(analysis, |it| it.errors, rules.max_error_rate);
     if errors == Finding::Proven {
         let (limit, figures) = (rules.max_error_rate, figures(analysis));
         return Verdict::Bad(format!(
@@ -62,22 +62,25 @@ pub(crate) fn of(rules: &TrafficRules, analysis: &CanaryAnalysis) -> Verdict {
     if let Some(limit) = rules.max_latency {
         needed = needed.max(needed_requests(MAX_SLOW_RATE));
         // The first requests of any program are slow.
-        if requests >= needed_requests(MAX_SLOW_RATE) {
-            slowness = compare(analysis, |counts| counts.slow, MAX_SLOW_RATE);
+        if begun(&analysis.canary) >= needed_requests(MAX_SLOW_RATE) {
+            slowness = compare(analysis, slow, MAX_SLOW_RATE);
         }
         if slowness == Finding::Proven {
-            let (slow, limit) = (analysis.canary.slow, format_duration(limit));
+            let (slow, limit) = (slow(&analysis.canary), format_duration(limit));
             let figures = figures(analysis);
             return Verdict::Bad(format!(
                 "the canary took longer than {limit} for {slow} requests ({figures})"
             ));
         }
     }
+    // A request that is still waiting may never be answered.
+    let feared = |it: &RequestCounts| it.errors.saturating_add(it.waiting());
+    let feared_errors = compare(analysis, feared, rules.max_error_rate);
     // A step without a share is for the header and the cookie, whose requests are not counted.
     if requests < needed && analysis.share != Share::NONE {
         let missing = needed - requests;
         Verdict::TooFewRequests { missing }
-    } else if errors.max(slowness) == Finding::Suspected {
+    } else if errors.max(slowness).max(feared_errors) > Finding::None {
         Verdict::Doubtful
     } else {
         Verdict::Good
@@ -91,7 +94,10 @@ pub(crate) fn figures(analysis: &CanaryAnalysis) -> String {
 }
 
 fn summary(counts: &RequestCounts) -> String {
-    let requests = plural(counts.total, "request");
+    let mut requests = plural(counts.total, "request");
+    if counts.waiting() > 0 {
+        requests = format!("{requests} and {} still waiting", counts.waiting());
+    }
     if counts.total == 0 {
         return requests;
     }
@@ -115,13 +121,21 @@ fn needed_requests(limit: Share) -> u64 {
     needed.max(MIN_REQUESTS)
 }
 
+fn begun(counts: &RequestCounts) -> u64 {
+    counts.total.saturating_add(counts.waiting())
+}
+
+fn slow(counts: &RequestCounts) -> u64 {
+    counts.slow.saturating_add(counts.waiting())
+}
+
 fn compare(analysis: &CanaryAnalysis, bad: fn(&RequestCounts) -> u64, limit: Share) -> Finding {
     let (canary, baseline) = (&analysis.canary, &analysis.baseline);
-    let (hits, requests) = (bad(canary) as f64, canary.total as f64);
+    let (hits, requests) = (bad(canary) as f64, begun(canary) as f64);
     if hits <= requests * limit.fraction() {
         return Finding::None;
     }
-    let share = requests / (requests + baseline.total as f64);
+    let share = requests / (requests + begun(baseline) as f64);
     let is_worse = evidence(hits, hits + bad(baseline) as f64, share);
     if is_worse.min(evidence(hits, requests, limit.fraction())) >= STRONG_EVIDENCE {
         Finding::Proven
@@ -201,6 +215,24 @@ mod tests {
     fn a_suspicious_version_is_neither_promoted_nor_rolled_back() {
         check([300, 6, 0], [2700, 0, 0], "Doubtful");
         check([300, 300, 0], [0, 0, 0], "Doubtful");
+    }
+
+    #[test]
+    fn a_version_that_leaves_requests_waiting_is_not_promoted() {
+        let mut analysis = analysis();
+        (analysis.canary.total, analysis.canary.overdue) = (300, 100);
+        analysis.baseline.total = 3600;
+        let verdict = format!("{:?}", of(&rules(), &analysis));
+        assert!(
+            verdict.contains("300 requests and 100 still waiting"),
+            "{verdict}"
+        );
+        let mut rules = rules();
+        rules.max_latency = None;
+        assert_eq!(of(&rules, &analysis), Verdict::Doubtful);
+        // Both versions have long polls.
+        analysis.baseline.overdue = 1200;
+        assert_eq!(of(&rules, &analysis), Verdict::Good);
     }
 
     #[test]
