@@ -119,6 +119,13 @@ impl Resolver<'_> {
             pauses_on_failure: update.and_then(|it| it.get_str("failure_action")) == Some("pause"),
             ..TrafficRules::default()
         };
+        if let Some(node) = canary.get("promote_after")
+            && rules.steps == [Share::NONE]
+        {
+            let title = "`promote_after` would promote a version that has had no requests";
+            let help = "add a step, as in `traffic: [0%, 10%]`, or remove it and run `wharfie rollout promote`";
+            self.problems.error(node.span, title).set_help(help);
+        }
         if let Some((name, _)) = &mut rules.header {
             name.make_ascii_lowercase();
         }

@@ -69,6 +69,10 @@ fn a_rule_that_cannot_work_is_an_error_with_its_line() {
     );
     for (canary, expected) in [
         ("traffic: 10", "must be a percentage"),
+        (
+            "traffic: 0%, header: 'A: b', promote_after: 1m",
+            "has had no requests",
+        ),
         ("traffic: []", "must be a percentage"),
         ("traffic: [10%, 100%]", "below `100%`"),
         ("traffic: [10%, 5%]", "larger than the one before"),
