@@ -19,7 +19,7 @@ use wharfie_model::id::ServiceId;
 use wharfie_model::load::{LoadReport, RequestCounts};
 
 /// A client that gives up sooner has changed its mind, rather than waited in vain.
-const MIN_PATIENCE: Duration = Duration::from_secs(1);
+pub(super) const MIN_PATIENCE: Duration = Duration::from_secs(1);
 /// `UNKNOWN`, `DEADLINE_EXCEEDED`, `UNIMPLEMENTED`, `INTERNAL`, `UNAVAILABLE` and `DATA_LOSS`.
 ///
 /// Source: OpenTelemetry, "Semantic conventions for gRPC".

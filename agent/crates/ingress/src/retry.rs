@@ -30,7 +30,7 @@ use super::framing;
 use super::http1::{self, ContainerBody, Http1Client};
 use super::http2::{self, Http2Client};
 use super::in_flight::Gauge;
-use super::meter::{Measurement, Meter};
+use super::meter::{MIN_PATIENCE, Measurement, Meter};
 use super::reply::{Reply, bad_body, broken_off, outdated, unavailable, unknown};
 use super::rules::Rules;
 use super::split::Target;
@@ -77,6 +77,37 @@ struct Tried {
     measurement: Option<Measurement>,
 }
 
+/// The wait for a container's response. It is dropped if the client gives up, which is the only sign
+/// of a container that hangs.
+struct Wait<'a> {
+    backend: Option<&'a Backend>,
+    started: Instant,
+}
+
+impl<'a> Wait<'a> {
+    fn begin(backend: &'a Backend) -> Self {
+        Self {
+            backend: Some(backend),
+            started: Instant::now(),
+        }
+    }
+
+    fn end(mut self) {
+        self.backend = None;
+    }
+}
+
+impl Drop for Wait<'_> {
+    fn drop(&mut self) {
+        if let Some(backend) = self
+            .backend
+            .filter(|_| self.started.elapsed() >= MIN_PATIENCE)
+        {
+            backend.record_failure(Failure::Response);
+        }
+    }
+}
+
 /// Returns whether a request may reach the application twice. An `Idempotency-Key` says that the
 /// application recognizes the second one, which is also how Go's client reads it.
 pub(super) fn is_idempotent(method: &Method, headers: &HeaderMap) -> bool {
@@ -118,6 +149,7 @@ impl Clients {
                     pending::<()>().await;
                 }
             };
+            let wait = Wait::begin(&backend);
             let result = tokio::select! {
                 biased;
                 result = self.attempt(request, &backend, protocol, &tried) => result,
@@ -126,6 +158,7 @@ impl Clients {
             if result.is_err() {
                 body.end_attempt();
             }
+            wait.end();
             let address = backend.address;
             if let Some(measurement) = tried.measurement.take() {
                 match &result {
@@ -282,5 +315,24 @@ fn record(backend: &Backend, result: &Result<Response<ContainerBody>, RequestErr
         Ok(_) | Err(RequestError::Request) => backend.record_failure(Failure::Response),
         Err(RequestError::Connect) => backend.record_failure(Failure::Connect),
         Err(RequestError::Unprocessed) => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_container_whose_clients_give_up_is_ejected() {
+        let backend = Backend::new(([10, 0, 0, 1], 80).into());
+        let waited = || {
+            let mut wait = Wait::begin(&backend);
+            wait.started -= MIN_PATIENCE;
+            wait
+        };
+        (0..5).for_each(|_| waited().end());
+        assert_eq!(backend.ejected_for(), None);
+        (0..5).for_each(|_| drop(waited()));
+        assert_eq!(backend.ejected_for(), Some(Failure::Response));
     }
 }
