@@ -319,6 +319,7 @@ async fn serve(
             monitoring,
             metrics: config.metrics.clone(),
             readiness: config.readiness,
+            answered_peers: config.exec_root.join("answered-peers.json"),
             checked_directories: host_health::directories(&config.data_root, &config.exec_root),
             listeners,
             remote,

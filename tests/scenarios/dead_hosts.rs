@@ -88,7 +88,8 @@ fn hanging<'scope>(
 
 #[test]
 fn a_broken_link_ends_the_waiting_on_every_way_in() {
-    let cluster = &Cluster::of(1, 2);
+    let mut owned = Cluster::of(1, 2);
+    let cluster = &owned;
     (cluster.host(0).compose("app", FILE, "up -d --wait")).succeeds();
     serves(cluster, "node0");
     serves(cluster, "node1");
@@ -130,6 +131,16 @@ fn a_broken_link_ends_the_waiting_on_every_way_in() {
         post.join().unwrap().says("502");
         port.join().unwrap().says("reset by peer");
         by_name.join().unwrap().says("reset by peer");
+    });
+    // The agent must not take the silence for a firewall that has always been there.
+    owned.kill(2);
+    owned.start(2);
+    let cluster = &owned;
+    eventually("the new agent suspects the peer", || {
+        let log = cluster.host(2).agent_log();
+        (log.matches("a peer still does not respond").count() > 1)
+            .then_some(())
+            .ok_or(log)
     });
     for way in [INGRESS, PORT].repeat(3) {
         curl(cluster, &format!("{way}/")).succeeds().says("node0");

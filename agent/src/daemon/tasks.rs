@@ -136,6 +136,8 @@ pub(super) struct TaskConfig {
     pub(super) monitoring: Monitoring,
     pub(super) metrics: MetricsSettings,
     pub(super) readiness: Option<ReadinessSettings>,
+    /// The file in which [`peers`] keeps the hosts that have answered.
+    pub(super) answered_peers: PathBuf,
     /// The directories whose free space is checked.
     pub(super) checked_directories: Arc<[PathBuf]>,
     pub(super) listeners: Vec<UnixListener>,
@@ -305,7 +307,15 @@ impl Tasks {
             .boxed(),
         );
         let manager_link_rx = channels.manager_link_rx.clone();
-        background.spawn(peers::run(host.clone(), manager_link_rx, broken_tunnels_rx).boxed());
+        background.spawn(
+            peers::run(
+                host.clone(),
+                manager_link_rx,
+                broken_tunnels_rx,
+                config.answered_peers,
+            )
+            .boxed(),
+        );
         background.spawn(
             load::run(LoadChannels {
                 containers: config.context.containers.clone(),

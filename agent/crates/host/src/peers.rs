@@ -10,12 +10,14 @@
 //! A node that has lost the managers is not told when containers move. It then probes each
 //! container behind its published ports and domains as well.
 
+mod answered;
 mod detector;
 mod remotes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -29,6 +31,7 @@ use tracing::{info, warn};
 use wharfie_model::assignment::PeerState;
 use wharfie_node::ManagerLink;
 
+use self::answered::Answered;
 use self::detector::Detector;
 use self::remotes::{Remotes, Target};
 use super::LinuxHost;
@@ -40,11 +43,14 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Probes until the node shuts down. `broken_tunnels` has the result of [`reachability`](super::reachability).
+/// The file `record` outlives the process, but not a reboot.
 pub async fn run(
     host: Arc<LinuxHost>,
     manager_link: watch::Receiver<ManagerLink>,
     broken_tunnels: watch::Receiver<BTreeSet<IpAddr>>,
+    record: PathBuf,
 ) {
+    let mut answered = Answered::read(record);
     let mut announced = host.announced_tx.subscribe();
     announced.mark_changed();
     let (mut remotes, mut detectors) = (Remotes::default(), BTreeMap::<Target, Detector>::new());
@@ -58,6 +64,7 @@ pub async fn run(
             Some((target, is_answered)) = probes.next() => {
                 if is_answered && let Some(detector) = detectors.get_mut(&target) {
                     update(target, detector, Detector::record_answer);
+                    answered.insert(target);
                 }
                 continue;
             }
@@ -70,7 +77,7 @@ pub async fn run(
                 let targets = remotes.targets(is_alone);
                 detectors.retain(|target, _| targets.contains(target));
                 for target in targets {
-                    let detector = detectors.entry(target).or_insert_with(|| Detector::of(target));
+                    let detector = detectors.entry(target).or_insert_with(|| Detector::of(target, answered.contains(target)));
                     // Without a socket, this round says nothing about the peer.
                     let Ok(sockets) = sockets(target, detector) else { continue };
                     update(target, detector, Detector::begin_round);

@@ -30,10 +30,10 @@ pub(super) struct Detector {
 }
 
 impl Detector {
-    pub(super) fn of(target: Target) -> Self {
+    pub(super) fn of(target: Target, has_answered: bool) -> Self {
         Self {
             // A container is probed on the port that its clients use.
-            is_meaningful: matches!(target, Target::Container(_)),
+            is_meaningful: has_answered || matches!(target, Target::Container(_)),
             ..Self::default()
         }
     }
@@ -82,7 +82,7 @@ mod tests {
 
     /// Each letter is a round: `+` is answered, `-` is not. Returns the state as each one begins.
     fn states(rounds: &str) -> String {
-        let mut detector = Detector::of(Target::Host(([10, 0, 0, 1], 2377).into()));
+        let mut detector = Detector::of(Target::Host(([10, 0, 0, 1], 2377).into()), false);
         let round = |letter| {
             detector.begin_round();
             let state = detector.state();
