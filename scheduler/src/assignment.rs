@@ -34,6 +34,7 @@ pub use placeholders::filled_container;
 pub(crate) use placeholders::filled_for_slot;
 pub use published::{Backend, ServedRoute, served_routes};
 pub(crate) use published::{ingress_networks, is_published};
+pub(crate) use rules::assigned as assigned_rules;
 pub use rules::rule_problem;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -11,7 +11,7 @@ use wharfie_model::service::Service;
 use super::published::served_routes;
 use crate::state::State;
 
-pub(super) fn assigned(
+pub(crate) fn assigned(
     state: &State,
     service: &Service,
     route: &HttpRoute,

@@ -8,6 +8,7 @@ use wharfie_model::service::{Service, ServiceMode, ServiceSpec, UpdateOrder};
 use wharfie_model::task::{Task, TaskState};
 
 use super::{Plan, loses_network};
+use crate::assignment::{assigned_rules, is_ingress_node};
 use crate::reconcile::slot;
 use crate::state::State;
 
@@ -18,6 +19,7 @@ pub(super) fn of(before: &State, commanded: &State, service: &Service) -> Vec<St
     warnings.extend(separated(before, commanded, service));
     warnings.extend(lost_address(before, commanded, service));
     warnings.extend(silent_nodes(before, service));
+    warnings.extend(outdated_rules(before, commanded, service));
     warnings.extend(scale_down(before, service));
     warnings.extend(no_node(before, commanded, service));
     warnings
@@ -185,6 +187,25 @@ fn silent_nodes(before: &State, service: &Service) -> Option<String> {
     (!names.is_empty()).then(|| {
         format!(
             "requests through unresponsive nodes ({}) still go to the old containers, and may fail until those nodes return",
+            names.join(", ")
+        )
+    })
+}
+
+/// Warns about the ingress nodes that do not learn of a changed route, rule or password.
+fn outdated_rules(before: &State, commanded: &State, service: &Service) -> Option<String> {
+    let silent = (before.nodes.values())
+        .filter(|node| node.state() != NodeState::Ready && is_ingress_node(before, &node.id));
+    let names = Vec::from_iter(silent.map(|node| node.name()));
+    let old = before.service(&service.id).filter(|_| !names.is_empty())?;
+    let is_changed = |route| {
+        !service.spec.routes.contains(route)
+            || assigned_rules(before, old, route) != assigned_rules(commanded, service, route)
+    };
+    let is_extended = service.spec.routes.len() > old.spec.routes.len();
+    (is_extended || old.spec.routes.iter().any(is_changed)).then(|| {
+        format!(
+            "unresponsive nodes ({}) keep the previous routes, rules and passwords until they return",
             names.join(", ")
         )
     })

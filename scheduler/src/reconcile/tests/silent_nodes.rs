@@ -56,3 +56,20 @@ fn a_plan_names_the_nodes_that_will_not_learn_of_it() {
     assert!(warns(&fleet, "v2 x2") && warns(&fleet, "v1 x1"));
     assert!(!warns(&fleet, "v1 x2") && !warns(&fleet, "v1 x3"));
 }
+
+#[test]
+fn a_plan_names_the_nodes_that_keep_the_previous_rules() {
+    let web = "web v1 x2 on node.labels.zone==a canary 1 traffic 10%";
+    let mut fleet = Fleet::new("n1 zone=a at=10.0.0.1\nn2 at=10.0.0.2");
+    fleet.up(web);
+    fleet.down("n2");
+    fleet.settle();
+    let warns = |compress: bool| {
+        let mut file = stack("shop", web);
+        let route = &mut file.services.get_mut("web").unwrap().routes[0];
+        route.rules.compress = compress;
+        let plan = plan::deployment(&fleet.state, file, DeployOptions::default(), fleet.now);
+        (plan.unwrap().services[0].warnings.concat()).contains("(n2) keep the previous routes")
+    };
+    assert!(warns(true) && !warns(false));
+}
