@@ -252,6 +252,7 @@ fn assigned(state: &State, service: &Service, spec: &ServiceSpec, task: &Task) -
         stop: stop_request(service, task),
         uses_ingress: published::uses_ingress(state, service, spec),
         routed_ports: spec.routes.iter().filter_map(|route| route.port).collect(),
+        must_listen: service.wake_timeout().is_some(),
         resources: task.resources.clone(),
         interfaces: interfaces(state, &spec.container, &task.attachments),
         virtual_addresses: virtual_addresses(service, task),

@@ -133,6 +133,15 @@ fn no_request_is_lost_while_a_service_falls_asleep_on_another_node() {
         assert!(ran.stdout.starts_with("page\n"), "{}", ran.stderr);
     }
     await_why(manager, "no request for 1 second");
+
+    await_why(manager, "web: asleep");
+    let deaf = (file.replace("exec httpd -f -h /w", "exec sleep 999")).replace(
+        "      autoscale:",
+        "      progress_deadline: 8s\n      autoscale:",
+    );
+    manager.compose("app", &deaf, "up -d --wait").fails_with(1);
+    let request = "curl -sS --max-time 60 -H 'Host: web' http://127.0.0.1/";
+    worker.shell(request).succeeds().says("page");
     manager.wharfie("-p app down").succeeds();
 }
 

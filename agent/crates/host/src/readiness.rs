@@ -1,7 +1,8 @@
 //! Decides when a container without a health check can take connections.
 //!
 //! A declared port is no promise: a worker often shares its image with a server. So a container is held
-//! back only for the ports on which another container of its service accepts connections.
+//! back only for the ports on which another container of its service accepts connections. A service that
+//! sleeps is always held back for the ports of its routes.
 //!
 //! ```text
 //! start ─► listens on all declared ports ─────────────────────────────────► ready
@@ -51,6 +52,7 @@ impl LinuxHost {
         let others = other_containers(run);
         // The first container of a single-replica service takes no connections away from another one.
         let is_balanced = run.task.uses_ingress
+            || run.task.must_listen
             || !others.is_empty()
             || own_services(run).any(|it| !it.is_single);
         if ports.is_empty() || !is_balanced || run.task.interfaces.is_empty() {
@@ -59,7 +61,8 @@ impl LinuxHost {
         let listening = wait_for(pid, LISTEN_TIMEOUT, |listening| !listening.is_empty()).await;
         let missing = &ports - &listening;
         // A sidecar that serves the ports joins only a running container.
-        if missing.is_empty() || others.is_empty() || run.task.has_network_sidecars {
+        let has_no_model = others.is_empty() && !run.task.must_listen;
+        if missing.is_empty() || has_no_model || run.task.has_network_sidecars {
             return true;
         }
         let recorded = async {
@@ -68,7 +71,7 @@ impl LinuxHost {
                     .or_else(|| self.former_routed_port(run, *port))
                     .unwrap_or(*port)
             };
-            let accepted = accepted_ports(
+            let mut accepted = accepted_ports(
                 pid,
                 &others,
                 &missing
@@ -77,6 +80,12 @@ impl LinuxHost {
                     .collect(),
             )
             .await?;
+            accepted.extend(
+                run.task
+                    .routed_ports
+                    .iter()
+                    .filter(|_| run.task.must_listen),
+            );
             let awaited = Vec::from_iter(
                 missing
                     .iter()
@@ -136,7 +145,7 @@ impl LinuxHost {
             return;
         };
         let is_update = run.task.replaces.is_some() && run.task.restarts == 0;
-        let limit = if is_update {
+        let limit = if is_update || run.task.must_listen {
             Duration::MAX
         } else {
             STANDBY_TIMEOUT

@@ -109,6 +109,10 @@ pub struct AssignedTask {
     /// The container's ports that the HTTP ingress sends requests to.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub routed_ports: BTreeSet<u16>,
+    /// Whether the container is ready only when it listens on those ports. A service that sleeps has no
+    /// other container that would show what to wait for.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub must_listen: bool,
     /// Granted generic resources of the node, as in [`Task::resources`]; the container's environment
     /// contains them too.
     ///

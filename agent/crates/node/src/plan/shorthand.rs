@@ -38,6 +38,7 @@ pub fn task(id: &str, desired: DesiredState) -> AssignedTask {
         depends_on: Vec::new(),
         is_standalone: false,
         reports_cpu_for: None,
+        must_listen: false,
         routed_ports: [].into(),
         replaces: None,
         former_ports: BTreeMap::new(),
