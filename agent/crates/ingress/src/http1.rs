@@ -30,6 +30,7 @@ use super::backend::Backend;
 use super::body::SharedBody;
 use super::connection::{ContainerStream, RequestError, connect};
 use super::headers::MAX_HEADERS;
+use super::meter::Measurement;
 
 /// Idle timeout for pooled connections. Servers close idle connections themselves, some after two
 /// seconds, and a request may race with that.
@@ -107,6 +108,7 @@ impl Http1Client {
                 connection,
                 client: self.clone(),
             }),
+            measurement: None,
         }))
     }
 
@@ -190,6 +192,7 @@ pub(super) struct ContainerBody {
     body: Incoming,
     /// The connection, if it has no task of its own.
     lease: Option<Lease>,
+    measurement: Option<Measurement>,
 }
 
 struct Lease {
@@ -200,7 +203,19 @@ struct Lease {
 
 impl From<Incoming> for ContainerBody {
     fn from(body: Incoming) -> Self {
-        Self { body, lease: None }
+        Self {
+            body,
+            lease: None,
+            measurement: None,
+        }
+    }
+}
+
+impl ContainerBody {
+    /// Continues a measurement until a body of known length has ended. A stream may never end.
+    pub(super) fn measure(&mut self, measurement: Measurement) {
+        let has_length = self.size_hint().exact().is_some_and(|len| len > 0);
+        self.measurement = has_length.then_some(measurement);
     }
 }
 
@@ -215,7 +230,11 @@ impl Body for ContainerBody {
         if let Some(lease) = &mut self.lease {
             lease.connection.drive(context);
         }
-        Pin::new(&mut self.body).poll_frame(context)
+        let read = Pin::new(&mut self.body).poll_frame(context);
+        if let Some(measurement) = &mut self.measurement {
+            measurement.record_read(&read);
+        }
+        read
     }
 
     fn is_end_stream(&self) -> bool {

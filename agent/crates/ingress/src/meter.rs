@@ -4,13 +4,15 @@
 //! |---|---|
 //! | responds with 5xx, or with the gRPC status of a server error | an error |
 //! | refuses or closes the connection, even if another container then responds | an error |
-//! | has not responded when the client gives up, after a second or more | an error |
+//! | breaks off a body of known length | an error |
+//! | has been silent for [`MIN_PATIENCE`] when the client gives up | an error |
 //! | has not responded yet, and should have | overdue, until it ends |
 //! | is on a host that has stopped responding | nothing: the version is not the cause |
 
 use std::collections::{BTreeMap, HashMap};
 use std::mem;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use http::Response;
@@ -19,7 +21,9 @@ use wharfie_model::id::ServiceId;
 use wharfie_model::load::{LoadReport, RequestCounts};
 
 /// A client that gives up sooner has changed its mind, rather than waited in vain.
-pub(super) const MIN_PATIENCE: Duration = Duration::from_secs(1);
+const MIN_PATIENCE: Duration = Duration::from_millis(250);
+/// When a request is overdue if its route has no latency limit.
+const DEFAULT_DUE_TIME: Duration = Duration::from_secs(1);
 /// `UNKNOWN`, `DEADLINE_EXCEEDED`, `UNIMPLEMENTED`, `INTERNAL`, `UNAVAILABLE` and `DATA_LOSS`.
 ///
 /// Source: OpenTelemetry, "Semantic conventions for gRPC".
@@ -49,19 +53,16 @@ pub(super) struct Meter {
     max_latency: Option<Duration>,
 }
 
-/// A request that waits for its response. It is dropped if the client gives up.
+/// A request that has not ended. It is also dropped if the client gives up.
 pub(super) struct Measurement {
     meter: Meter,
     number: u64,
     started: Instant,
-    outcome: Outcome,
-}
-
-enum Outcome {
-    Abandoned,
-    Success,
-    Error,
-    Discarded,
+    /// The time until the response began, or the attempt failed.
+    latency: Option<Duration>,
+    /// Set while the client waits for the container.
+    waits_since: Option<Instant>,
+    is_error: bool,
 }
 
 impl Meters {
@@ -115,47 +116,55 @@ impl Meter {
         let (started, mut tally) = (Instant::now(), self.tally.lock());
         let number = tally.next_number;
         tally.next_number += 1;
-        let due_at = started.checked_add(self.max_latency.unwrap_or(MIN_PATIENCE));
+        let due_at = started.checked_add(self.max_latency.unwrap_or(DEFAULT_DUE_TIME));
         tally.due_at.insert(number, due_at.unwrap_or(started));
         Measurement {
             meter: self.clone(),
             number,
             started,
-            outcome: Outcome::Abandoned,
+            latency: None,
+            waits_since: Some(started),
+            is_error: false,
         }
     }
 }
 
 impl Measurement {
-    /// Counts the request with the container's response, or as an error if there is none.
-    pub(super) fn finish<B>(mut self, response: Option<&Response<B>>) {
-        let is_error = response.is_none_or(is_error);
-        self.outcome = if is_error {
-            Outcome::Error
-        } else {
-            Outcome::Success
-        };
+    /// Records the container's response, or an error if there is none. The request is counted when
+    /// this is dropped.
+    pub(super) fn record<B>(&mut self, response: Option<&Response<B>>) {
+        self.latency = Some(self.started.elapsed());
+        self.is_error = response.is_none_or(is_error);
+        self.waits_since = None;
+    }
+
+    /// Records the result of reading the response's body.
+    pub(super) fn record_read<T, E>(&mut self, read: &Poll<Option<Result<T, E>>>) {
+        self.is_error |= matches!(read, Poll::Ready(Some(Err(_))));
+        let since = self.waits_since;
+        self.waits_since = read
+            .is_pending()
+            .then(|| since.unwrap_or_else(Instant::now));
     }
 
     /// Leaves out a request whose failure says nothing about the container.
     pub(super) fn discard(mut self) {
-        self.outcome = Outcome::Discarded;
+        (self.latency, self.waits_since) = (None, None);
     }
 }
 
 impl Drop for Measurement {
     fn drop(&mut self) {
-        let (latency, tally) = (self.started.elapsed(), &mut *self.meter.tally.lock());
+        let tally = &mut *self.meter.tally.lock();
         let counts = &mut tally.counts;
         counts.overdue_ended += u64::from(tally.due_at.remove(&self.number).is_none());
-        let is_error = match self.outcome {
-            Outcome::Success => false,
-            Outcome::Error => true,
-            Outcome::Abandoned if latency >= MIN_PATIENCE => true,
-            Outcome::Abandoned | Outcome::Discarded => return,
+        let waited = self.waits_since.map(|since| since.elapsed());
+        let in_vain = waited.filter(|time| *time >= MIN_PATIENCE);
+        let Some(latency) = self.latency.or(in_vain) else {
+            return;
         };
         counts.count(latency);
-        counts.errors += u64::from(is_error);
+        counts.errors += u64::from(self.is_error || in_vain.is_some());
         counts.slow += u64::from(self.meter.max_latency.is_some_and(|limit| latency > limit));
     }
 }
@@ -186,13 +195,14 @@ mod tests {
         for (status, grpc_status) in [(200, "0"), (404, "0"), (200, "5"), (503, "0"), (200, "13")] {
             let response = Response::builder().status(status);
             let response = response.header("grpc-status", grpc_status).body(());
-            meter.start().finish(Some(&response.unwrap()));
+            meter.start().record(Some(&response.unwrap()));
         }
-        meter.start().finish::<()>(None);
+        meter.start().record::<()>(None);
         meter.start().discard();
         let mut slow = meter.start();
         slow.started -= Duration::from_secs(61);
-        slow.finish(Some(&Response::new(())));
+        slow.record(Some(&Response::new(())));
+        drop(slow);
         assert_eq!(take(&mut meters), Some([7, 3, 1]));
         assert_eq!(take(&mut meters), Some([0, 0, 0]));
         drop(meter);
@@ -210,11 +220,14 @@ mod tests {
         };
         let measurement = meter.start();
         assert_eq!(
-            [waiting_after(MIN_PATIENCE), waiting_after(MIN_PATIENCE)],
+            [
+                waiting_after(DEFAULT_DUE_TIME),
+                waiting_after(DEFAULT_DUE_TIME)
+            ],
             [1, 1]
         );
         measurement.discard();
-        assert_eq!(waiting_after(MIN_PATIENCE), 0);
+        assert_eq!(waiting_after(DEFAULT_DUE_TIME), 0);
     }
 
     #[test]
@@ -222,8 +235,25 @@ mod tests {
         let mut meters = Meters::default();
         let meter = meters.meter(&ServiceId::new("web"), 1, None);
         let mut measurement = meter.start();
-        measurement.started -= MIN_PATIENCE;
+        measurement.waits_since = Instant::now().checked_sub(MIN_PATIENCE);
         drop(measurement);
         assert_eq!(take(&mut meters), Some([1, 1, 0]));
+
+        // The client gives up while it waits for the body, after a part of it, and after an error.
+        let reads = [
+            Poll::Pending,
+            Poll::Ready(Some(Ok(()))),
+            Poll::Ready(Some(Err(()))),
+        ];
+        for (read, errors) in reads.iter().zip([1, 0, 1]) {
+            let mut measurement = meter.start();
+            measurement.record(Some(&Response::new(())));
+            measurement.record_read(read);
+            measurement.waits_since = measurement
+                .waits_since
+                .and_then(|it| it.checked_sub(MIN_PATIENCE));
+            drop(measurement);
+            assert_eq!(take(&mut meters), Some([1, errors, 0]));
+        }
     }
 }

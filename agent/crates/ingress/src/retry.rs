@@ -30,7 +30,7 @@ use super::framing;
 use super::http1::{self, ContainerBody, Http1Client};
 use super::http2::{self, Http2Client};
 use super::in_flight::Gauge;
-use super::meter::{MIN_PATIENCE, Measurement, Meter};
+use super::meter::{Measurement, Meter};
 use super::reply::{Reply, bad_body, broken_off, outdated, unavailable, unknown};
 use super::rules::Rules;
 use super::split::Target;
@@ -38,6 +38,8 @@ use super::table::{Route, RouteTable};
 
 /// A request waits this long for a container that accepts it.
 const MAX_WAIT: Duration = Duration::from_secs(10);
+/// A container has failed a request if its client gives up after this time.
+const MIN_PATIENCE: Duration = Duration::from_secs(1);
 /// Retry interval after all containers have refused the connection.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The first such interval for a service that wakes up. A small program listens within milliseconds.
@@ -150,7 +152,7 @@ impl Clients {
                 }
             };
             let wait = Wait::begin(&backend);
-            let result = tokio::select! {
+            let mut result = tokio::select! {
                 biased;
                 result = self.attempt(request, &backend, protocol, &tried) => result,
                 () = abandoned => Err(RequestError::Unprocessed),
@@ -160,12 +162,16 @@ impl Clients {
             }
             wait.end();
             let address = backend.address;
-            if let Some(measurement) = tried.measurement.take() {
-                match &result {
+            if let Some(mut measurement) = tried.measurement.take() {
+                match &mut result {
                     Err(_) if body.error().is_some() || backend.is_unreachable() => {
                         measurement.discard();
                     }
-                    result => measurement.finish(result.as_ref().ok()),
+                    Err(_) => measurement.record::<()>(None),
+                    Ok(response) => {
+                        measurement.record(Some(&*response));
+                        response.body_mut().measure(measurement);
+                    }
                 }
             }
             if let (Err(_), Some(error)) = (&result, body.error()) {
