@@ -443,6 +443,38 @@ fn grpc_reaches_containers_that_speak_http_2() {
 }
 
 #[test]
+fn a_grpc_stream_whose_container_is_lost_ends_as_unavailable() {
+    let host = Host::new();
+    // The server sends empty settings, reads the request, sends the headers of a response, and closes.
+    let file = r#"services:
+  api:
+    image: python
+    init: true
+    command:
+      - python3
+      - -c
+      - |
+        import socket, time
+        headers = b'\x88\x0f\x10\x10application/grpc'
+        server = socket.create_server(('', 50051))
+        while client := server.accept()[0]:
+            client.sendall(bytes([0, 0, 0, 4, 0, 0, 0, 0, 0]))
+            received = b''
+            while b'\x01\x05\x00\x00\x00\x01' not in received and (data := client.recv(9999)):
+                received += data
+            client.sendall(bytes([0, 0, len(headers), 1, 4, 0, 0, 0, 1]) + headers)
+            time.sleep(1)
+            client.close()
+    x-wharfie: {ingress: [{host: api.test, port: 50051, protocol: h2c}]}
+"#;
+    host.import("python", "python", &[]);
+    host.compose("app", file, "up -d --wait").succeeds();
+    host.shell("nghttp -nv -H ':authority: api.test' -H 'te: trailers' http://127.0.0.1/")
+        .says("grpc-status: 14");
+    host.wharfie("-p app down -t0").succeeds();
+}
+
+#[test]
 fn a_custom_certificate_comes_from_secrets() {
     let host = Host::new();
     let directory = host.project("app", "");

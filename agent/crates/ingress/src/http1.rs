@@ -29,6 +29,7 @@ use wharfie_sys::tasks;
 use super::backend::Backend;
 use super::body::SharedBody;
 use super::connection::{ContainerStream, RequestError, connect};
+use super::grpc;
 use super::headers::MAX_HEADERS;
 use super::meter::Measurement;
 
@@ -109,6 +110,7 @@ impl Http1Client {
                 client: self.clone(),
             }),
             measurement: None,
+            is_grpc: false,
         }))
     }
 
@@ -193,6 +195,8 @@ pub(super) struct ContainerBody {
     /// The connection, if it has no task of its own.
     lease: Option<Lease>,
     measurement: Option<Measurement>,
+    /// Whether this is a gRPC call that has not reported a broken connection.
+    is_grpc: bool,
 }
 
 struct Lease {
@@ -207,11 +211,20 @@ impl From<Incoming> for ContainerBody {
             body,
             lease: None,
             measurement: None,
+            is_grpc: false,
         }
     }
 }
 
 impl ContainerBody {
+    /// Wraps the body of an HTTP/2 response.
+    pub(super) fn of_http2(response: Response<Incoming>) -> Response<Self> {
+        let is_grpc = grpc::is_call(response.headers());
+        let mut response = response.map(Self::from);
+        response.body_mut().is_grpc = is_grpc;
+        response
+    }
+
     /// Continues a measurement until a body of known length has ended. A stream may never end.
     pub(super) fn measure(&mut self, measurement: Measurement) {
         let has_length = self.size_hint().exact().is_some_and(|len| len > 0);
@@ -233,6 +246,12 @@ impl Body for ContainerBody {
         let read = Pin::new(&mut self.body).poll_frame(context);
         if let Some(measurement) = &mut self.measurement {
             measurement.record_read(&read);
+        }
+        if let Poll::Ready(Some(Err(error))) = &read
+            && std::mem::take(&mut self.is_grpc)
+            && let Some(trailers) = grpc::trailers_after(error)
+        {
+            return Poll::Ready(Some(Ok(Frame::trailers(trailers))));
         }
         read
     }

@@ -66,6 +66,7 @@ mod driver;
 mod ejection;
 mod forward_auth;
 mod framing;
+mod grpc;
 mod headers;
 mod http1;
 mod http2;

@@ -204,7 +204,7 @@ impl Clients {
         if protocol == BackendProtocol::H2c {
             let attempt = http2::attempt(parts, request.authority, request.takes_trailers, body);
             let response = self.http2.request(backend, attempt).await?;
-            return Ok(response.map(ContainerBody::from));
+            return Ok(ContainerBody::of_http2(response));
         }
         let may_share = parts.method.is_idempotent() && body.is_empty() && !request.is_upgrade;
         let mut attempt = Request::from_parts(parts.clone(), body);
