@@ -137,11 +137,18 @@ fn no_request_is_lost_while_a_service_falls_asleep_on_another_node() {
     await_why(manager, "web: asleep");
     let deaf = (file.replace("exec httpd -f -h /w", "exec sleep 999")).replace(
         "      autoscale:",
-        "      progress_deadline: 8s\n      autoscale:",
+        "      progress_deadline: 15s\n      autoscale:",
     );
-    manager.compose("app", &deaf, "up -d --wait").fails_with(1);
-    let request = "curl -sS --max-time 60 -H 'Host: web' http://127.0.0.1/";
-    worker.shell(request).succeeds().says("page");
+    std::thread::scope(|scope| {
+        let update = scope.spawn(|| manager.compose("app", &deaf, "up -d").fails_with(1));
+        await_why(manager, "waiting for its ports");
+        let request = "curl -sS --max-time 60 -H 'Host: web' http://127.0.0.1/";
+        worker.shell(request).succeeds().says("page");
+        assert!(
+            !update.is_finished(),
+            "the request has waited for the update"
+        );
+    });
     manager.wharfie("-p app down").succeeds();
 }
 

@@ -32,6 +32,7 @@ mod run;
 mod stack_actions;
 pub(crate) mod ui_tokens;
 pub(crate) mod volumes;
+mod wake;
 mod watch;
 
 use std::collections::BTreeMap;

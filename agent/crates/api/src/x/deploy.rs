@@ -22,7 +22,7 @@ use super::pull_override::FilePolicies;
 use super::restored_workers::wait_for_restored_workers;
 use super::volumes::snapshots::before_update;
 use super::{
-    delivery, deploy_check, exposed_port, host_paths, image_resolution, linked_paths, login,
+    delivery, deploy_check, exposed_port, host_paths, image_resolution, linked_paths, login, wake,
 };
 use crate::Context;
 use crate::endpoint::body::Json;
@@ -272,6 +272,7 @@ impl Prepared {
             &context.state(),
             &name,
         ));
+        wake::before_update(context, &stack, &options).await?;
         options.snapshots = before_update::take(context, &stack, &options).await?;
         let mut notes = Vec::from_iter(options.snapshots.keys().map(|name| format!("volume {name} has a snapshot from before this update, for `wharfie rollback --with-data`")));
         let command = Command::Deploy { stack, options };
