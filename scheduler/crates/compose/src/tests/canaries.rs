@@ -82,7 +82,7 @@ fn a_rule_that_cannot_work_is_an_error_with_its_line() {
         ("traffic: 10%, header: X-Canary", "a name and a value"),
         ("traffic: 10%, cookie: 'a=b;c'", "a name and a value"),
         ("max_error_rate: 1%", "no effect without `traffic`"),
-        ("trafic: 10%", "no setting `trafic`"),
+        ("share: 10%", "no setting `share`"),
     ] {
         check_error("replicas: 2", DOMAIN, canary, expected);
     }
