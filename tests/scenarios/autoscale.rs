@@ -120,10 +120,15 @@ fn no_request_is_lost_while_a_service_falls_asleep_on_another_node() {
     x-wharfie:
       ingress: [{host: web, port: 80}]
       autoscale: {min: 0, max: 1, scale_down_after: 1s}
+  tool: {image: 'busybox:1.35', profiles: [tools], depends_on: [web]}
 ";
     let (manager, worker) = (cluster.host(0), cluster.host(1));
     manager.compose("app", file, "up -d --wait").succeeds();
     await_why(manager, "web: asleep");
+    (manager
+        .compose("app", file, "run --rm -T tool echo hello")
+        .succeeds())
+    .says("hello");
     // The pauses end before, while and after the container is removed.
     for millis in [0, 1000, 1400, 1700, 2000, 2300, 2600, 3000] {
         std::thread::sleep(Duration::from_millis(millis));

@@ -614,7 +614,9 @@ fn meets(service: &ServiceStatus, condition: DependencyCondition) -> bool {
     // A completed container stays completed when its node goes down.
     let is_known =
         |container: &ContainerStatus| !container.is_stale || container.state == TaskState::Complete;
-    containers.clone().any(is_known)
+    // As in the scheduler, nothing waits for a service that is asleep or scaled to 0.
+    let is_idle = service.phase == ServicePhase::Settled && service.wanted == 0;
+    (containers.clone().any(is_known) || is_idle && containers.clone().next().is_none())
         && containers.all(|container| match condition {
             // A container that has exited was started; a rejected one was not.
             DependencyCondition::ServiceStarted => {
