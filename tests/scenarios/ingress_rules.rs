@@ -83,6 +83,9 @@ secrets: {{users: {{file: {}}}}}
     host.wharfie("ingress ls").succeeds().says("basic_auth");
 
     fs::write(&users, USERS[1]).unwrap();
+    (host.compose("app", &file("compress: true"), "scale web=1")).succeeds();
+    host.compose("app", &protected, "plan").says("users");
+    expect(&host, "http://web.test/", " 401 ");
     host.compose("app", &protected, "up -d --wait").succeeds();
     expect(&host, "-u ann:secret http://web.test/", " 401 ");
     expect(&host, "-u ann:other http://web.test/", " 200 OK");

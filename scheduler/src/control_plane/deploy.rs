@@ -19,6 +19,7 @@ use std::mem::discriminant;
 use std::sync::Arc;
 
 use wharfie_model::deployment::DeploymentCause;
+use wharfie_model::http_route::HttpRoute;
 use wharfie_model::id::NetworkId;
 use wharfie_model::pre_start;
 use wharfie_model::rollout::{Rollout, RolloutPhase};
@@ -699,6 +700,12 @@ fn keep_deployed_settings(state: &State, stack: &mut Stack) {
             continue;
         };
         let old = ServiceSpec::clone(&old.spec);
+        for name in old.routes.iter().flat_map(HttpRoute::secrets) {
+            let written = (stack.secrets.values_mut()).find(|it| it.name == *name && !it.external);
+            if let Some((written, stored)) = written.zip(state.secrets.get(name)) {
+                written.clone_from(&stored.spec);
+            }
+        }
         (spec.routes, spec.endpoint_mode) = (old.routes, old.endpoint_mode);
         (spec.update, spec.rollback, spec.policy) = (old.update, old.rollback, old.policy);
         (spec.placement, spec.labels) = (old.placement, old.labels);
