@@ -154,6 +154,8 @@ fn no_request_is_lost_while_a_service_falls_asleep_on_another_node() {
             "the request has waited for the update"
         );
     });
+    let refused = manager.compose("app", &deaf, "scale web=0").fails_with(1);
+    refused.says("cannot go to sleep");
     manager.wharfie("-p app down").succeeds();
 }
 

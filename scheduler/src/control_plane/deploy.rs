@@ -586,6 +586,7 @@ fn set_service(
         options.recreate == Recreate::Never || old.rollout.phase == RolloutPhase::Canary;
     if stays_unfinished && !replace && !returns {
         steps::check_scale(draft.state(), &old, spec.mode)?;
+        autoscale::check_sleep(&old, &spec)?;
     }
     let staying = if replace && !must_recreate(draft.state(), &base, &spec, options) {
         staying_tasks(draft.state(), &base, &spec)
@@ -738,6 +739,7 @@ pub(super) fn check_scale(state: &State, service: &Service) -> Result<(), Comman
     check::ports_are_free(state, service)?;
     if let Some(old) = state.service(&service.id) {
         steps::check_scale(state, old, service.spec.mode)?;
+        autoscale::check_sleep(old, &service.spec)?;
     }
     match service.rollout.phase {
         RolloutPhase::Canary => check_canaries(state, service),

@@ -225,6 +225,8 @@ pub enum CommandError {
         "cannot split the requests of service `{service}`: the update changes the `protocol` of a route"
     )]
     CanaryProtocol { service: String },
+    #[error("service `{service}` cannot go to sleep until its update has finished")]
+    SleepInUpdate { service: String },
     #[error(
         "cannot add replicas to service `{service}` until its update has finished: its `per_replica` steps already belong to the new version"
     )]
@@ -525,7 +527,7 @@ impl CommandError {
             Self::ModeDropsVolumes { service, .. } => Some(format!(
                 "Copy the data to a named volume. To continue without it, run `wharfie down {service}` first, or use `up --renew-anon-volumes`."
             )),
-            Self::StepsAhead { service } => Some(format!(
+            Self::StepsAhead { service } | Self::SleepInUpdate { service } => Some(format!(
                 "Finish the update, or run `wharfie rollback {service}` first."
             )),
             Self::NoBaseline { canaries, .. } => Some(format!(

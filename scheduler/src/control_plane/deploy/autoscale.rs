@@ -76,6 +76,16 @@ pub(in crate::control_plane) fn check_range(
     })
 }
 
+/// Rejects going to sleep during an update. The next request would wake the unproven version.
+pub(super) fn check_sleep(old: &Service, new: &ServiceSpec) -> Result<(), CommandError> {
+    let falls_asleep = matches!(new.autoscaled(), Some((_, 0))) && !old.is_asleep();
+    if falls_asleep && old.rollout.is_unfinished_update() {
+        let service = new.name.clone();
+        return Err(CommandError::SleepInUpdate { service });
+    }
+    Ok(())
+}
+
 /// Gives a sleeping service whose containers are replaced its first replica.
 pub(super) fn wake(spec: &mut ServiceSpec) {
     if let Some((_, 0)) = spec.autoscaled() {
