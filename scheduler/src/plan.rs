@@ -418,6 +418,9 @@ fn warnings_by_service(
                 own.extend(data::constraint_conflicts(before, stack, &service.spec));
             }
             own.extend(rollback_warnings::of(before, commanded, after, service));
+            own.extend(rollback_warnings::earlier_passwords(
+                before, commanded, service,
+            ));
         }
     }
     warnings

@@ -98,6 +98,7 @@ secrets: {{users: {{file: {}}}}}
     host.wharfie("-p app rollback").succeeds();
     expect(&host, "-u ann:other http://web.test/", " 200 OK");
     expect(&host, "http://web.test/", " 401 ");
+    (host.wharfie("-p app rollback --to 1 web").succeeds()).says("accepts the earlier passwords");
     assert_eq!(containers(), first);
     host.wharfie("-p app down").succeeds();
     host.leaves_nothing();

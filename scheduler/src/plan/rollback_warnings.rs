@@ -1,7 +1,9 @@
-//! Warnings about the services that a rollback runs again, or changes without starting them.
+//! Warnings about the services that a rollback runs again or changes without starting them, and about
+//! the passwords that it brings back.
 
 use std::sync::Arc;
 
+use wharfie_model::http_route::HttpRoute;
 use wharfie_model::service::Service;
 use wharfie_model::task::{Task, TaskState};
 
@@ -9,6 +11,23 @@ use super::runs::has_new_run;
 use crate::reconcile::rollout::exited;
 use crate::reconcile::slot;
 use crate::state::State;
+
+/// Warns about the routes whose users change. A secret belongs to the whole stack, so this includes
+/// services that are not rolled back.
+pub(super) fn earlier_passwords(
+    before: &State,
+    commanded: &State,
+    service: &Service,
+) -> Vec<String> {
+    let warning = |route: &HttpRoute| {
+        let secret = route.rules.basic_auth.as_ref()?;
+        let (old, new) = (before.secrets.get(secret)?, commanded.secrets.get(secret)?);
+        let (host, path) = (&route.host, &route.path);
+        (old.spec.content != new.spec.content)
+            .then(|| format!("{host}{path} accepts the earlier passwords of secret {secret} again"))
+    };
+    service.spec.routes.iter().filter_map(warning).collect()
+}
 
 /// Returns the warning about a service, given the states before the rollback, right after it, and
 /// at the end.
