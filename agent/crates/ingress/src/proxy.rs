@@ -2,7 +2,7 @@
 //!
 //! | event | response |
 //! |---|---|
-//! | a container fails before it responds | see [`retry`](super::retry) |
+//! | a container fails before it responds | see [`retry`] |
 //! | the container responds before it has read the whole request | the client gets the response |
 //! | the client's body is malformed or stalls | 400, or 408 |
 //! | the response is truncated | the client's connection is closed, or reset for HTTP/1.0 |
