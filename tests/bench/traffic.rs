@@ -102,10 +102,10 @@ fn failover(results: &mut Results) {
     thread::sleep(secs(2));
     let clients = ways.map(|(way, pid, address)| (way, visit(pid, address)));
     thread::sleep(secs(2));
-    // Otherwise the kernel would close the connections of the killed processes.
+    // To the others, this is a power failure. Killing the host now would keep their shared kernel busy.
     cluster.unplug(3);
-    cluster.power_off(3);
     thread::sleep(secs(3));
+    cluster.power_off(3);
     for (way, outcomes) in clients.map(|(way, clients)| (way, clients.stop())) {
         let failed = outcomes.iter().filter(|it| !it.is_success()).count();
         let longest = outcomes.iter().map(|it| it.duration).max().unwrap();
@@ -168,14 +168,18 @@ fn wake(results: &mut Results) {
     let ask = |port: u16| {
         host.inside(move || request(([127, 0, 0, 1], port).into(), "Host: web.localhost\r\n"))
     };
-    let row = "first answer of nginx, s";
-    results.add(row, "wharfie", time(|| assert!(ask(80).is_success())));
+    let row = "first answer of nginx, ms";
+    results.add(
+        row,
+        "wharfie",
+        1000.0 * time(|| assert!(ask(80).is_success())),
+    );
     thread::sleep(secs(1));
     let run = time(|| {
         (host.wharfie("container run -d --name new -p 8080:80 nginx")).succeeds();
         assert!((0..100_000).any(|_| ask(8080).is_success()));
     });
-    results.add(row, "container run", run);
+    results.add(row, "container run", 1000.0 * run);
     host.wharfie("container rm -f new").succeeds();
     host.wharfie("-p app down -t0").succeeds();
 }
