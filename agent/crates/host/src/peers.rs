@@ -1,7 +1,7 @@
 //! Finds out, without the managers, which containers on other hosts this node cannot reach.
 //!
 //! ```text
-//! assignment ─► [`Remotes`] ─► a probe per host, five times a second ─► [`Detector`] ─► [`routing`](super::routing)
+//! assignment ─► [`Remotes`] ─► a probe per host in each round ─► [`Detector`] ─► [`routing`](super::routing)
 //! ```
 //!
 //! A probe is half a TCP handshake, which the peer's kernel answers, whether or not a program
@@ -37,8 +37,9 @@ use self::remotes::{Remotes, Target};
 use super::LinuxHost;
 use super::reachability::DISCARD_PORT;
 
-/// The length of a [`Detector`]'s round.
-const PROBE_INTERVAL: Duration = Duration::from_millis(200);
+/// The length of a [`Detector`]'s round. A client repeats its SYN after a second, and the rules must
+/// have changed by then, or it waits another one.
+const PROBE_INTERVAL: Duration = Duration::from_millis(150);
 /// A late answer still shows that the link is only slow.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
