@@ -4,9 +4,11 @@
 //! to a dead one again.
 
 use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{self, Write as _};
 use std::net::SocketAddr;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::PathBuf;
-use std::{fs, io};
 
 use tracing::warn;
 use wharfie_sys::durable;
@@ -35,11 +37,15 @@ impl Answered {
     pub(super) fn insert(&mut self, target: Target) {
         if let Target::Host(address) = target
             && self.hosts.insert(address)
+            && let Err(error) = self.write()
         {
-            let bytes = serde_json::to_vec(&self.hosts).map_err(io::Error::from);
-            if let Err(error) = bytes.and_then(|bytes| fs::write(&self.record, bytes)) {
-                warn!(%error, "cannot record which peers have answered");
-            }
+            warn!(%error, "cannot record which peers have answered");
         }
+    }
+
+    fn write(&self) -> io::Result<()> {
+        let mut options = File::options();
+        options.write(true).create(true).truncate(true).mode(0o600);
+        (options.open(&self.record)?).write_all(&serde_json::to_vec(&self.hosts)?)
     }
 }
