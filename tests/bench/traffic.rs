@@ -152,7 +152,7 @@ fn canary(results: &mut Results) {
     host.wharfie("-p app down -t0").succeeds();
 }
 
-/// Compares the first answer of a sleeping nginx with that of a new container.
+/// Compares the first answer of a sleeping nginx with a new container's first answer.
 fn wake(results: &mut Results) {
     let host = Host::new();
     let command = r#"CMD ["nginx","-g","daemon off;"]"#;

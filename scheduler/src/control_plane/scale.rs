@@ -17,7 +17,7 @@ use super::services::{self, RerunScope};
 use crate::reconcile::rollout;
 use crate::state::{Change, Draft};
 
-/// Wakes those of the services that are asleep.
+/// Wakes the named services that are asleep.
 pub(super) fn wake(
     draft: &mut Draft<'_>,
     stack: &str,

@@ -132,7 +132,7 @@ impl LinuxHost {
 mod tests {
     use super::*;
 
-    /// The generations are those of the assignment from a manager and of the applied one.
+    /// The generations belong to the assignment from a manager and to the applied assignment.
     fn inputs(generations: [u64; 2], link: ManagerLink, was_serving: bool) -> ReadinessInputs {
         let [assignment_rx, applied_rx] = generations.map(|generation| {
             let assignment = Assignment {

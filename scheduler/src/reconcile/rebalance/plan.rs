@@ -48,7 +48,7 @@ struct Candidate {
 }
 
 impl Plan {
-    /// Plans for those of the services that are not being rebalanced yet.
+    /// Plans for the given services that are not being rebalanced yet.
     pub(super) fn of(
         state: &State,
         services: &[Arc<Service>],

@@ -136,7 +136,7 @@ async fn issue(
     })
 }
 
-/// Removes the DNS records of a domain's orders, including those of earlier leaders. A record that
+/// Removes the DNS records of a domain's orders, including earlier leaders' orders. A record that
 /// cannot be removed stays in the state for a later attempt.
 async fn clean_up(client: &Client, host: &str) -> Result<(), CommandError> {
     // A new leader may be using the records, and will remove them.

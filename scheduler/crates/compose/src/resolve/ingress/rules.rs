@@ -261,7 +261,7 @@ fn check_pair(entry: &Node, route: &HttpRoute, other: &HttpRoute) -> Parsed<()> 
         let title = format!("`tls: passthrough` takes the whole domain, including {host}{path}");
         return refuse(entry, "tls", title, "give the other route its own domain");
     }
-    // Without its prefix, a request can have any path, including that of the other route.
+    // Without its prefix, a request can have any path, including the other route's path.
     let (own, protected) = (&route.rules, &other.rules);
     let is_shadowed = is_below(path, &route.path) && protected.strip_prefix == own.strip_prefix;
     let is_whole_path = own.strip_prefix.as_ref() == Some(&route.path);
