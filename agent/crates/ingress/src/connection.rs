@@ -140,6 +140,10 @@ impl AsyncWrite for ContainerStream {
         context: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        // send(2) is cheaper than writev(2), which goes through the file layer.
+        if let [only] = parts {
+            return self.poll_write(context, only);
+        }
         let len = parts.iter().map(|part| part.len()).sum();
         if self.is_refused {
             return Poll::Ready(Ok(len));

@@ -54,8 +54,8 @@ struct Idle {
 
 struct Connection {
     sender: SendRequest<SharedBody>,
-    /// `None` once the connection has ended.
-    driver: Option<Driver>,
+    /// `None` once the connection has ended. Without the box, each response would be moved with it.
+    driver: Option<Box<Driver>>,
 }
 
 async fn open(backend: &Arc<Backend>) -> Result<(SendRequest<SharedBody>, Driver), RequestError> {
@@ -90,8 +90,8 @@ impl Http1Client {
         let mut connection = match self.idle_connection(backend.address).await {
             Some(connection) => connection,
             None => {
-                let (sender, driver) = open(backend).await?;
-                let driver = Some(driver);
+                let (sender, driver) = Box::pin(open(backend)).await?;
+                let driver = Some(Box::new(driver));
                 Connection { sender, driver }
             }
         };

@@ -193,6 +193,7 @@ impl Clients {
         }
     }
 
+    /// The boxes keep new connections out of the future that each request carries.
     async fn attempt(
         &self,
         request: &Outgoing<'_>,
@@ -203,7 +204,7 @@ impl Clients {
         let (parts, body) = (&request.parts, request.body.next_attempt());
         if protocol == BackendProtocol::H2c {
             let attempt = http2::attempt(parts, request.authority, request.takes_trailers, body);
-            let response = self.http2.request(backend, attempt).await?;
+            let response = Box::pin(self.http2.request(backend, attempt)).await?;
             return Ok(ContainerBody::of_http2(response));
         }
         let may_share = parts.method.is_idempotent() && body.is_empty() && !request.is_upgrade;
@@ -215,7 +216,7 @@ impl Clients {
         if may_share && tried.broken.is_none() {
             self.http1.request(backend, attempt).await
         } else {
-            http1::request_once(backend, attempt).await
+            Box::pin(http1::request_once(backend, attempt)).await
         }
     }
 
@@ -265,7 +266,7 @@ impl Clients {
             } else {
                 left.min(RETRY_INTERVAL)
             };
-            let _ = timeout(pause, table.changed()).await;
+            let _ = Box::pin(timeout(pause, table.changed())).await;
         }
     }
 }
