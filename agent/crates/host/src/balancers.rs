@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use tracing::warn;
 use wharfie_model::assignment::{AssignedNetwork, HttpIngress, IngressPort, PeerState};
 use wharfie_model::id::{ContainerId, NetworkId};
-use wharfie_network::{HttpListener, NetworkError, UnreachableBackends};
+use wharfie_network::{HttpListener, NetworkError};
 use wharfie_node::host::HostEvent;
 use wharfie_sys::error_chain::ErrorChain;
 
@@ -53,7 +53,7 @@ pub(super) async fn run(host: Weak<LinuxHost>, mut announced: watch::Receiver<Ar
         let is_applied = has_rules && is_routed;
         if has_rules && ended != routing.unreachable {
             ended = routing.unreachable.clone();
-            host.end_flows(&ended).await;
+            host.end_flows(&routing).await;
         }
         if is_applied {
             host.applied_tx.send_replace(assignment.clone());
@@ -110,10 +110,12 @@ impl LinuxHost {
     }
 
     /// Ends the connections to unreachable containers, on the host and in its containers.
-    async fn end_flows(&self, unreachable: &Arc<UnreachableBackends>) {
-        let networks = &self.drivers.networks;
+    async fn end_flows(&self, routing: &Routing) {
+        let (networks, unreachable) = (&self.drivers.networks, &routing.unreachable);
+        // Each container takes a walk through the kernel's conntrack table, which delays the others.
+        let affected = routing.affected_networks();
         let clients: Vec<u32> = (self.running().values())
-            .filter(|container| !container.networks.is_empty() && !unreachable.states.is_empty())
+            .filter(|container| container.networks.iter().any(|it| affected.contains(&it)))
             .map(|container| container.pid)
             .collect();
         let in_container = |pid| async move {

@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use wharfie_model::assignment::{Assignment, PeerState};
+use wharfie_model::assignment::{AssignedNetwork, Assignment, PeerState};
+use wharfie_model::id::NetworkId;
 use wharfie_network::{Frontend, UnreachableBackends};
 
 /// What this node's load balancers apply.
@@ -31,6 +32,18 @@ impl Routing {
             assignment,
             unreachable,
         }
+    }
+
+    /// Returns the networks that have an unreachable container.
+    pub(super) fn affected_networks(&self) -> Vec<&NetworkId> {
+        let is_affected = |network: &&AssignedNetwork| {
+            (self.unreachable.states.keys()).any(|address| match (address, network.ipv6) {
+                (IpAddr::V6(address), Some(ipv6)) => ipv6.subnet.contains(address),
+                _ => network.subnet.contains(address),
+            })
+        };
+        let networks = self.assignment.networks.iter().filter(is_affected);
+        networks.map(|network| &network.id).collect()
     }
 }
 

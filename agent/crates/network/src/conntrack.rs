@@ -165,8 +165,13 @@ fn change_stale(
         return stale;
     }
     let changed = open().and_then(|socket| {
-        for family in [libc::AF_INET, libc::AF_INET6] {
-            let query = dump_request(kind, family as u8);
+        // Each dump walks the kernel's whole table. Only a filtered one needs an address family.
+        let families: &[i32] = match kind {
+            FlowKind::All => &[libc::AF_UNSPEC],
+            FlowKind::Udp => &[libc::AF_INET, libc::AF_INET6],
+        };
+        for family in families {
+            let query = dump_request(kind, *family as u8);
             send(socket.as_raw_fd(), &query, MsgFlags::empty())?;
             stale.extend(read_dump(&socket, &is_stale)?);
         }
@@ -265,7 +270,6 @@ fn netlink_error(body: &[u8]) -> io::Error {
     io::Error::from_raw_os_error(-code)
 }
 
-/// Builds a dump request. A filtered dump needs an address family.
 fn dump_request(kind: FlowKind, family: u8) -> Vec<u8> {
     let mut attributes = Vec::new();
     if kind == FlowKind::Udp {
