@@ -72,8 +72,15 @@ fn main() {
     }
 }
 
-/// One of three workers loses power. Clients enter through the manager, which has no replica.
+/// Measures one way at a time. Three times the requests would saturate two cores, and delay the nodes.
 fn failover(results: &mut Results) {
+    for way in ["ingress", "published port", "virtual IP"] {
+        lose_worker(results, way);
+    }
+}
+
+/// One of three workers loses power. Clients enter through the manager, which has no replica.
+fn lose_worker(results: &mut Results, way: &str) {
     let mut cluster = Cluster::of(1, 3);
     cluster.host(0).import("python", "python", &[]);
     let file = format!(
@@ -94,28 +101,27 @@ fn failover(results: &mut Results) {
     let resolve = "nslookup -type=a web | awk '/^Address/ {last = $2} END {printf last}'";
     let service = manager.exec("app", "client", resolve).succeeds().stdout + ":80";
     let (outside, inside) = (cluster.switch().pid(), cluster.pid_of(0, "app-client-1"));
-    let ways = [
-        ("ingress", outside, "10.77.0.1:80"),
-        ("published port", outside, "10.77.0.1:8080"),
-        ("virtual IP", inside.unwrap(), &service),
-    ];
+    let (pid, address) = match way {
+        "ingress" => (outside, "10.77.0.1:80"),
+        "published port" => (outside, "10.77.0.1:8080"),
+        _ => (inside.unwrap(), service.as_str()),
+    };
     thread::sleep(secs(2));
-    let clients = ways.map(|(way, pid, address)| (way, visit(pid, address)));
+    let clients = visit(pid, address);
     thread::sleep(secs(2));
     // To the others, this is a power failure. Killing the host now would keep their shared kernel busy.
     cluster.unplug(3);
     thread::sleep(secs(3));
     cluster.power_off(3);
-    for (way, outcomes) in clients.map(|(way, clients)| (way, clients.stop())) {
-        let failed = outcomes.iter().filter(|it| !it.is_success()).count();
-        let longest = outcomes.iter().map(|it| it.duration).max().unwrap();
-        results.add(&format!("{way}: failed requests"), "wharfie", failed as f64);
-        results.add(
-            &format!("{way}: longest wait, s"),
-            "wharfie",
-            longest.as_secs_f64(),
-        );
-    }
+    let outcomes = clients.stop();
+    let failed = outcomes.iter().filter(|it| !it.is_success()).count();
+    let longest = outcomes.iter().map(|it| it.duration).max().unwrap();
+    results.add(&format!("{way}: failed requests"), "wharfie", failed as f64);
+    results.add(
+        &format!("{way}: longest wait, s"),
+        "wharfie",
+        longest.as_secs_f64(),
+    );
 }
 
 /// The new version answers only with errors.
