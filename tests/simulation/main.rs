@@ -18,6 +18,7 @@
 //! | `addresses.rs` | An address that a client holds keeps leading to its service. |
 //! | `update_availability.rs`, `balancers.rs` | Updates stop only containers that nobody needs. |
 //! | `world/leases.rs` | A writer with a lease never runs twice, with long faults and drifting clocks. |
+//! | `world/traffic.rs` | Canaries are judged by their own errors, and replicas follow the load. |
 //! | `convergence.rs` | After the last fault, the cluster runs a valid stack. |
 //!
 //! Tests that break a rule on purpose (`sabotage.rs`) show that these checks can fail.

@@ -15,6 +15,7 @@ mod hosts;
 mod leases;
 mod network;
 mod observers;
+mod traffic;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

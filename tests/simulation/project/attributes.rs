@@ -256,7 +256,7 @@ fn update_config(random: &mut Random) -> Option<UpdateConfig> {
 fn update_policy(random: &mut Random) -> UpdatePolicy {
     UpdatePolicy {
         bind_backups: [].into(),
-        // Simulated hosts report no load.
+        // Only the hosts of `world/traffic.rs` report their load.
         autoscale: None,
         min_healthy: duration(random, 2000),
         start_timeout: duration(random, 5000),
@@ -267,7 +267,7 @@ fn update_policy(random: &mut Random) -> UpdatePolicy {
         canary: random.happens(400).then(|| Canary {
             replicas: 1 + random.index(2) as u32,
             promote_after: duration(random, 3000),
-            // The simulation has no HTTP requests; the sequences of the scheduler do.
+            // See `autoscale`.
             traffic: None,
         }),
         prefer_local: *random.clone().pick(&[None, Some(false), Some(true)]),

@@ -59,6 +59,8 @@ enum Suite {
     Simulation,
     /// Simulated failovers of a container with a lease
     Leases,
+    /// Simulated canaries and autoscaling under faults
+    Requests,
     /// Coverage-guided fuzzing of the parsers
     Fuzz,
 }
@@ -67,7 +69,7 @@ impl Suite {
     /// Returns the suite's part of the time, relative to the others.
     fn weight(self) -> u64 {
         match self {
-            Self::ComposeFiles | Self::Container | Self::Leases => 1,
+            Self::ComposeFiles | Self::Container | Self::Leases | Self::Requests => 1,
             Self::Build | Self::Delivery | Self::Bystanders | Self::Fuzz => 2,
             Self::Compose | Self::Programs | Self::Storage | Self::Traffic => 3,
             Self::Chaos | Self::Simulation => 5,
@@ -92,12 +94,19 @@ impl Suite {
                 "simulation",
                 "world::leases::a_writer_with_a_lease_never_runs_twice",
             ),
+            Self::Requests => (
+                "simulation",
+                "world::traffic::decisions_follow_the_requests_under_faults",
+            ),
             Self::Fuzz => return None,
         })
     }
 
     fn runs_the_binary(self) -> bool {
-        !matches!(self, Self::Simulation | Self::Leases | Self::Fuzz)
+        !matches!(
+            self,
+            Self::Simulation | Self::Leases | Self::Requests | Self::Fuzz
+        )
     }
 
     fn needs_docker_compose(self) -> bool {
