@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use wharfie_model::autoscale::ScalingCause;
 use wharfie_model::service::Service;
-use wharfie_model::task::{StopRequest, TaskState};
+use wharfie_model::task::{StopRequest, Task, TaskState};
 use wharfie_model::time::Timestamp;
 
 use self::policy::Decision;
@@ -30,6 +30,8 @@ use crate::state::{Change, Draft, State};
 
 /// How long a replica that is starting holds back further ones. It may never start.
 const START_PATIENCE: Duration = Duration::from_secs(60);
+/// Limits how often requests start a program that exits at once.
+const EXIT_DELAY: Duration = Duration::from_secs(2);
 
 pub(super) fn pass(draft: &mut Draft<'_>) {
     let state = draft.state();
@@ -51,6 +53,14 @@ fn decide(draft: &mut Draft<'_>, service: &Service) -> Option<Decision> {
     if from == 0 {
         let is_wanted = reading::has_waiting_request(draft.load(), service, draft.now);
         return is_wanted.then(|| Decision::new(1, "a request arrived"));
+    }
+    if settings.min == 0
+        && has_only_exited(draft.state(), service, from, draft.now)
+        && reading::has_waiting_request(draft.load(), service, draft.now)
+    {
+        // The request then wakes the service.
+        let asleep = Decision::new(0, "its containers have exited");
+        return without_loss(draft.state(), service, from, asleep);
     }
     let trend = draft.load().trend(&service.id)?;
     if !trend.is_current(service.revision, draft.now) {
@@ -82,6 +92,15 @@ fn apply(draft: &mut Draft<'_>, service: &Service, Decision { to, reason }: Deci
     }
     scaled.rescale(to, ScalingCause::Load, reason, draft.now);
     draft.push(Change::SetService(Arc::new(scaled)));
+}
+
+/// Returns whether all replicas have exited for good, at least [`EXIT_DELAY`] ago.
+fn has_only_exited(state: &State, service: &Service, replicas: u32, now: Timestamp) -> bool {
+    let slots = reading::replicas(state, service, replicas);
+    let is_recent =
+        |task: &Arc<Task>| task.status.at <= now && now.since(task.status.at) < EXIT_DELAY;
+    slots.values().all(|it| *it == Replica::Exited)
+        && !slot::last_tasks(state, service).any(is_recent)
 }
 
 /// Returns whether it is too early to tell that more replicas would help: none serves, or one is

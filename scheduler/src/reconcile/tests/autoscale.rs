@@ -495,3 +495,20 @@ proptest! {
         prop_assert!(site.fleet.serving("web").starts_with("1:good"), "{}", site.fleet.details());
     }
 }
+
+#[test]
+fn a_request_wakes_a_service_whose_container_has_exited() {
+    let mut site = Site::asleep("web v1");
+    site.fleet.fates.insert("v1".into(), Fate::Completes);
+    site.requests = 1;
+    site.run(2);
+    assert_eq!(site.fleet.serving("web"), "");
+    site.fleet.fates.clear();
+    site.run(5);
+    assert_eq!(
+        site.fleet.serving("web"),
+        "1:v1",
+        "{}",
+        site.fleet.details()
+    );
+}
