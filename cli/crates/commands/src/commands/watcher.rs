@@ -91,6 +91,14 @@ impl Watcher {
             if !services.is_empty() && !services.contains(&service) {
                 continue;
             }
+            let spec = project.stack.services.get(&service);
+            if spec.is_some_and(|it| it.autoscaled().is_some())
+                && rules.iter().any(|rule| rule.action.syncs_files())
+            {
+                output::note(format!(
+                    "warning: service \"{service}\" is autoscaled: a replica that starts or wakes up later lacks the synced files; use `action: rebuild`, or remove `autoscale`"
+                ));
+            }
             for rule in rules {
                 watches.push(PathWatch::new(service.clone(), rule)?);
             }
