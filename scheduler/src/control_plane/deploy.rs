@@ -635,6 +635,9 @@ fn set_service(
         canary::check_scale(draft.state(), &service)?;
         canary::check_protocols(draft.state(), &service)?;
     }
+    if replace && options.start == Start::Later {
+        canary::check_not_bypassed(draft.state(), &service)?;
+    }
     if options.anonymous_volumes == AnonymousVolumes::TakeOver {
         mode::keeps_anonymous_volumes(draft.state(), &old, &service)?;
     }
@@ -752,11 +755,10 @@ fn check_canaries(state: &State, service: &Service) -> Result<(), CommandError> 
     let ServiceMode::Replicated { replicas } = service.spec.mode else {
         return Ok(());
     };
-    let mut kept = slot::last_tasks(state, service)
-        .filter(|task| task.slot <= replicas)
-        .peekable();
-    let has_open = service.open_canary().is_some() && kept.peek().is_some();
-    if has_open && kept.all(|task| task.version == service.version) {
+    // An empty slot gets a container of the previous version.
+    let is_canary =
+        |slot| slot::last(state, service, slot).is_some_and(|it| it.version == service.version);
+    if service.open_canary().is_some() && replicas > 0 && (1..=replicas).all(is_canary) {
         return Err(CommandError::OnlyCanaries {
             service: service.spec.name.clone(),
             replicas,

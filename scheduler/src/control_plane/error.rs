@@ -225,6 +225,10 @@ pub enum CommandError {
         "cannot split the requests of service `{service}`: the update changes the `protocol` of a route"
     )]
     CanaryProtocol { service: String },
+    #[error(
+        "cannot replace all containers of service `{service}` at once: its updates begin with a canary"
+    )]
+    CanaryBypassed { service: String },
     #[error("service `{service}` cannot go to sleep until its update has finished")]
     SleepInUpdate { service: String },
     #[error(
@@ -532,6 +536,9 @@ impl CommandError {
             )),
             Self::NoBaseline { canaries, .. } => Some(format!(
                 "Give the service more containers than {canaries}, or remove `traffic` from its `canary`."
+            )),
+            Self::CanaryBypassed { service } => Some(format!(
+                "Run `wharfie up`, or first remove the containers with `wharfie rm --stop {service}`."
             )),
             Self::CanaryProtocol { .. } => Some("Remove `traffic` from its `canary` for this update.".into()),
             Self::OnlyCanaries { service, .. } => Some(format!(

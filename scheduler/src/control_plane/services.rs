@@ -384,6 +384,13 @@ pub(super) fn rerun_ended(draft: &mut Draft<'_>, service: &Service, scope: Rerun
         return;
     }
     let has_ended = service.rollout.has_ended();
+    // The canaries would otherwise get all requests.
+    let is_baseline = |task: &Task| {
+        service.open_canary().is_some()
+            && Some(task.version) == service.rollout.previous
+            && task.desired == DesiredState::Shutdown
+            && !slot::runs_once(draft.state(), service)
+    };
     let runs_completed = || {
         service.spec.pre_start_of.is_none()
             && (scope == RerunScope::Ended || !slot::runs_once(draft.state(), service))
@@ -395,7 +402,7 @@ pub(super) fn rerun_ended(draft: &mut Draft<'_>, service: &Service, scope: Rerun
         .filter(|task| row.is_some_and(|row| !row.stopped_slots.contains(&task.slot)))
         .map(|task| unreplaced(draft.state(), service, task).unwrap_or(task))
         .filter(|task| slot::has_ended_or_is_stopping(task))
-        .filter(|task| task.version == service.version || has_ended)
+        .filter(|task| task.version == service.version || has_ended || is_baseline(task))
         .filter(|task| task.status.state != TaskState::Complete || runs_completed())
         .cloned()
         .collect();

@@ -19,6 +19,7 @@ use wharfie_model::deployment::Deployment;
 use wharfie_model::http_route::HttpRoute;
 use wharfie_model::rollout::RolloutPhase;
 use wharfie_model::service::Service;
+use wharfie_model::task::{DesiredState, Task};
 use wharfie_model::time::Timestamp;
 
 use self::verdict::Verdict;
@@ -69,6 +70,17 @@ pub(crate) fn check_scale(state: &State, service: &Service) -> Result<(), Comman
             service: service.spec.name.clone(),
             canaries: canary.replicas,
         });
+    }
+    Ok(())
+}
+
+/// Rejects replacing all containers at once, as `create` does, while the file asks for canaries.
+pub(crate) fn check_not_bypassed(state: &State, service: &Service) -> Result<(), CommandError> {
+    let is_baseline =
+        |task: &Arc<Task>| task.desired != DesiredState::Remove && slot::has_run(task);
+    if service.open_canary().is_some() && state.service_tasks(&service.id).any(is_baseline) {
+        let service = service.spec.name.clone();
+        return Err(CommandError::CanaryBypassed { service });
     }
     Ok(())
 }

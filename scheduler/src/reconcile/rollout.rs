@@ -125,7 +125,7 @@ pub(super) fn evaluate(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Opt
                             outcome::write(state, &service, outcome, draft.phase_start())
                         {
                             if changed.rollout.is_finished() {
-                                changed.rollout.skipped_slots = slot::unreachable(state, &service);
+                                changed.rollout.skipped_slots = skipped_slots(state, &service);
                             }
                             restore_lost_slots(draft, &changed);
                             let goes_back = changed.version != service.version;
@@ -149,6 +149,22 @@ pub(super) fn evaluate(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Opt
         wake = [wake, again_at].into_iter().flatten().min();
     }
     wake
+}
+
+/// Returns the slots that a finished rollout has to [catch up](catch_up) on: those whose node is down, and
+/// those whose old container a user has stopped during an update.
+fn skipped_slots(state: &State, service: &Service) -> BTreeSet<u32> {
+    let is_left_behind = |task: &&Arc<Task>| {
+        service.rollout.phase == RolloutPhase::Updating
+            && service.stopped_slots.contains(&task.slot)
+            && task.version != service.version
+            && task.desired != DesiredState::Remove
+    };
+    let stopped = slot::last_tasks(state, service).filter(is_left_behind);
+    (stopped
+        .map(|task| task.slot)
+        .chain(slot::unreachable(state, service)))
+    .collect()
 }
 
 /// Empties the slots in which a paused update has no old container to keep, because it was lost
@@ -298,7 +314,7 @@ fn remember_proven_runs(draft: &mut Draft<'_>, service: &Service, slots: &[Slot]
     }
 }
 
-/// Resumes a finished rollout when a node that it skipped returns. Returns the service's current
+/// Resumes a finished rollout when a slot that it skipped may run again. Returns the service's current
 /// row.
 fn catch_up(draft: &mut Draft<'_>, service: &Arc<Service>) -> Arc<Service> {
     let skipped = &service.rollout.skipped_slots;

@@ -87,7 +87,7 @@ pub struct Rollout {
     /// and restarts do.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub skipped_dependencies: BTreeSet<String>,
-    /// The slots of a global service that a finished rollout skipped because their nodes were down.
+    /// The slots that a finished rollout skipped, because their nodes were down or they were stopped.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub skipped_slots: BTreeSet<u32>,
     /// The slots whose old containers were lost with their nodes during the update.

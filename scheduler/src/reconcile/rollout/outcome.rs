@@ -61,6 +61,16 @@ pub(super) fn of(
         tally.add(slot_state(state, service, slot, now));
     }
     let active = slot::reachable(state, service);
+    if service.open_canary().is_some() {
+        // A slot that is stopped or cut off still waits for the verdict on the canaries.
+        let is_behind = |slot: &u32| {
+            let last = slot::last(state, service, *slot);
+            !active.contains(slot) && last.is_none_or(|it| it.version != service.version)
+        };
+        for _ in slot::layout(state, service).into_keys().filter(is_behind) {
+            tally.add(SlotState::NotStarted);
+        }
+    }
     let is_stopped = active.is_empty() && !service.stopped_slots.is_empty();
     let has_missing = active.len() > slots.len();
     if let Some(failure) = tally.too_many(service, slots) {

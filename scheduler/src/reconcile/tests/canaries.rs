@@ -9,13 +9,17 @@ use wharfie_model::http_route::BackendProtocol;
 use wharfie_model::id::NodeId;
 use wharfie_model::load::{LoadReport, RequestCounts, ServiceLoad};
 use wharfie_model::rollout::RolloutPhase;
+use wharfie_model::task::StopRequest;
 use wharfie_model::task_report::Report;
 
 use super::fleet::{Fleet, Leader};
 use crate::assignment::AssignmentInputs;
-use crate::control_plane::command::{Command, DeployOptions, Recreate};
+use crate::control_plane::command::{
+    Command, DeployOptions, Recreate, RunningContainers, Start, Volumes,
+};
 use crate::control_plane::tests::world::{World, node, stack};
 use crate::control_plane::{CommandError, Input, history};
+use crate::reconcile::slot;
 use crate::status;
 
 const STEPS: &str = "x3 port 8080 canary 1 traffic 10%,50% promoted-after 60";
@@ -354,4 +358,103 @@ fn load_reports_are_counted_once_and_written_rarely() {
         (analysis.canary.total, analysis.baseline.total),
         (200, 1800)
     );
+}
+
+fn start(fleet: &mut Fleet) {
+    let (stack, services) = ("shop".to_owned(), Vec::new());
+    (fleet.command(Command::StartServices { stack, services })).unwrap();
+}
+
+/// Stops or removes each container of `v1`.
+fn end_baseline(fleet: &mut Fleet, removes: bool) {
+    let old =
+        (fleet.state.tasks.values()).filter(|it| slot::is_serving(it) && fleet.image(it) == "v1");
+    for container in Vec::from_iter(old.map(|it| it.container.clone())) {
+        let command = if removes {
+            Command::RemoveContainer {
+                container,
+                running: RunningContainers::Kill,
+                volumes: Volumes::Keep,
+            }
+        } else {
+            Command::StopContainer {
+                container,
+                request: StopRequest::default(),
+            }
+        };
+        fleet.command(command).unwrap();
+    }
+    fleet.settle();
+    fleet.run(10);
+}
+
+#[test]
+fn losing_the_previous_version_promotes_no_canary() {
+    for (removes, starts) in [(false, true), (false, false), (true, false)] {
+        let mut fleet = updating(STEPS);
+        end_baseline(&mut fleet, removes);
+        assert_eq!(fleet.rollout("web").phase, RolloutPhase::Canary);
+        if starts {
+            start(&mut fleet);
+        } else {
+            fleet.up(&format!("web v2 {STEPS}"));
+        }
+        fleet.settle();
+        fleet.run(10);
+        check(&fleet, "v1 and 10% v2, port v1, address v1");
+    }
+}
+
+#[test]
+fn a_container_that_was_stopped_during_the_promotion_starts_again() {
+    let mut fleet = updating(STEPS);
+    end_baseline(&mut fleet, false);
+    rollout(&mut fleet, "promote");
+    rollout(&mut fleet, "promote");
+    fleet.settle();
+    fleet.run(10);
+    start(&mut fleet);
+    fleet.settle();
+    fleet.run(30);
+    assert_eq!(
+        fleet.serving("web"),
+        "1:v2 2:v2 3:v2",
+        "{}",
+        fleet.details()
+    );
+}
+
+#[test]
+fn the_canary_of_a_stopped_service_gets_only_its_share() {
+    let mut fleet = Fleet::new("n1");
+    fleet.up(&format!("web v1 {STEPS}"));
+    fleet.run(10);
+    end_baseline(&mut fleet, false);
+    fleet.up(&format!("web v2 {STEPS}"));
+    fleet.run(10);
+    check(&fleet, "v1 and 10% v2, port v1, address v1");
+}
+
+#[test]
+fn create_does_not_bypass_the_canary() {
+    let mut fleet = Fleet::new("n1");
+    let create = |fleet: &mut Fleet, version: &str| {
+        let stack = stack("shop", &format!("web {version} {STEPS}"));
+        let options = DeployOptions {
+            start: Start::Later,
+            ..DeployOptions::default()
+        };
+        fleet.command(Command::Deploy { stack, options })
+    };
+    for version in ["v0", "v1"] {
+        create(&mut fleet, version).unwrap();
+        fleet.settle();
+    }
+    start(&mut fleet);
+    fleet.settle();
+    fleet.run(10);
+    let refused = create(&mut fleet, "v2");
+    assert!(matches!(refused, Err(CommandError::CanaryBypassed { .. })));
+    end_baseline(&mut fleet, true);
+    create(&mut fleet, "v2").unwrap();
 }
