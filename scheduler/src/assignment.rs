@@ -94,13 +94,11 @@ impl AssignmentInputs {
         } else {
             (Vec::new(), HttpIngress::default())
         };
-        if shared.spans_nodes && overlay::is_ingress_node(state, node) {
-            used.extend(
-                shared
-                    .ingress_services
-                    .values()
-                    .flat_map(|service| service.networks()),
-            );
+        if overlay::is_ingress_node(state, node) {
+            // Creating the network again would take as long as the rest of waking a service.
+            let services = shared.ingress_services.values();
+            let needed = services.filter(|service| shared.spans_nodes || service.may_sleep());
+            used.extend(needed.flat_map(|service| service.networks()));
         }
         let live = rows.iter().filter(|row| !row.status.state.is_terminal());
         let specs: Vec<_> = live.filter_map(|row| spec_of(state, row)).collect();

@@ -209,6 +209,11 @@ impl IngressService {
         &self.routes
     }
 
+    pub(super) fn may_sleep(&self) -> bool {
+        let mut measured = self.routes.iter().filter_map(|it| it.measured.as_ref());
+        measured.any(|it| it.wake_timeout.is_some())
+    }
+
     pub(super) fn certificates(&self) -> &[AssignedCertificate] {
         &self.certificates
     }

@@ -17,6 +17,7 @@ use wharfie_model::task::TaskState;
 use wharfie_model::time::Timestamp;
 
 use super::fleet::{Fate, Fleet};
+use crate::assignment::AssignmentInputs;
 use crate::control_plane::command::{Command, DeployOptions, Recreate};
 use crate::control_plane::tests::world::{rollback_of, stack};
 use crate::control_plane::{CommandError, history};
@@ -511,4 +512,12 @@ fn a_request_wakes_a_service_whose_container_has_exited() {
         "{}",
         site.fleet.details()
     );
+}
+
+#[test]
+fn a_single_host_keeps_the_network_of_a_sleeping_service() {
+    let mut site = Site::new("n1", by_requests(0, 1), "web v1");
+    assert_eq!(site.run(WINDOW + 5), 0);
+    let assignment = AssignmentInputs::read(&site.fleet.state).assignment(&NodeId::new("n1"), 0);
+    assert_eq!((assignment.tasks.len(), assignment.networks.len()), (0, 1));
 }
