@@ -676,7 +676,15 @@ fn set_service(
         let version = service.version;
         draft.set_task(Task { version, ..task });
     }
-    create_slots(draft, &service, &slots_to_create);
+    // As in a slot that `up` fills, the number of canaries stays the same.
+    let baseline =
+        (service.rollout.previous).filter(|_| !replace && service.open_canary().is_some());
+    create_slots(
+        draft,
+        &service,
+        &slots_to_create,
+        baseline.unwrap_or(service.version),
+    );
     Ok(if replace || returns {
         ServiceChange::Replaced
     } else {
@@ -812,7 +820,10 @@ fn unreplaced_version(
 /// monitored.
 pub(super) fn serves(state: &State, service: &Service) -> bool {
     let mut active = slot::active(state, service).into_iter().peekable();
+    // Canaries do not stand for the whole service just because its other containers are stopped.
+    let is_on_trial = service.open_canary().is_some() && !service.stopped_slots.is_empty();
     active.peek().is_some()
+        && !is_on_trial
         && active.all(|slot| {
             let task = slot::last(state, service, slot);
             task.is_some_and(|task| task.version == service.version && slot::is_serving(task))
@@ -895,7 +906,7 @@ fn new_service(draft: &mut Draft<'_>, stack: &str, spec: &ServiceSpec, options: 
     let slots_to_create = slots_to_create(draft.state(), &service, false, options.start);
     service.stopped_slots.extend(&slots_to_create);
     draft.push(Change::SetService(Arc::new(service.clone())));
-    create_slots(draft, &service, &slots_to_create);
+    create_slots(draft, &service, &slots_to_create, service.version);
 }
 
 /// Returns the slots that get a new container that is not started (`--no-start`).
@@ -915,13 +926,16 @@ fn slots_to_create(state: &State, service: &Service, replace: bool, start: Start
         .collect()
 }
 
-fn create_slots(draft: &mut Draft<'_>, service: &Service, slots: &BTreeSet<u32>) {
+fn create_slots(draft: &mut Draft<'_>, service: &Service, slots: &BTreeSet<u32>, version: u64) {
     let layout = slot::layout(draft.state(), service);
     for slot in slots {
         let predecessor = slot::last(draft.state(), service, *slot).cloned();
         let node = layout.get(slot).and_then(Option::as_ref);
         let desired = DesiredState::Ready;
-        slot::make(draft, service, *slot, desired, predecessor.as_deref(), node);
+        let made = slot::make(draft, service, *slot, desired, predecessor.as_deref(), node);
+        if made.version != version {
+            draft.set_task(Task { version, ..made });
+        }
     }
 }
 

@@ -21,7 +21,7 @@ impl Scaling {
         let (settings, _) = service.spec.autoscaled()?;
         let mut notes = vec![describe(&settings)];
         if service.has_stopped_replica() {
-            notes.push("not scaled or woken while a container is stopped or removed".to_owned());
+            notes.push("not scaled or woken while a container is stopped or removed; `wharfie up` resumes it".to_owned());
         } else if !service.rollout.is_finished() {
             notes.push("not scaled down until its rollout has finished".to_owned());
         }

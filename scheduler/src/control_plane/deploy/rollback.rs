@@ -295,7 +295,7 @@ pub(in crate::control_plane) fn replace_created(draft: &mut Draft<'_>, service: 
         slot::dismiss(draft, &service, &task, DesiredState::Remove);
     }
     let slots: BTreeSet<u32> = outdated.iter().map(|task| task.slot).collect();
-    create_slots(draft, &service, &slots);
+    create_slots(draft, &service, &slots, service.version);
 }
 
 /// Gives the stopped slots containers of the current version, as `--no-start` does. Removed
@@ -320,7 +320,7 @@ fn replace_stopped(draft: &mut Draft<'_>, service: &Service) {
     };
     let slots = slot::layout(state, &service).into_keys();
     let slots: BTreeSet<u32> = slots.filter(is_outdated).collect();
-    create_slots(draft, &service, &slots);
+    create_slots(draft, &service, &slots, service.version);
 }
 
 /// Lets a service start without the dependencies that have completed, were only created or were

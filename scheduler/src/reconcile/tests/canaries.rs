@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use wharfie_model::assignment::Assignment;
+use wharfie_model::deployment::DeploymentOutcome;
 use wharfie_model::http_route::BackendProtocol;
 use wharfie_model::id::NodeId;
 use wharfie_model::load::{LoadReport, RequestCounts, ServiceLoad};
@@ -457,4 +458,42 @@ fn create_does_not_bypass_the_canary() {
     assert!(matches!(refused, Err(CommandError::CanaryBypassed { .. })));
     end_baseline(&mut fleet, true);
     create(&mut fleet, "v2").unwrap();
+}
+
+#[test]
+fn create_fills_the_slots_beside_a_canary_with_the_previous_version() {
+    for removes_canary in [false, true] {
+        let mut fleet = updating(STEPS);
+        if removes_canary {
+            let container = fleet.task("v2").container.clone();
+            let (running, volumes) = (RunningContainers::Kill, Volumes::Keep);
+            (fleet.command(Command::RemoveContainer {
+                container,
+                running,
+                volumes,
+            }))
+            .unwrap();
+        }
+        end_baseline(&mut fleet, true);
+        let options = DeployOptions {
+            start: Start::Later,
+            ..DeployOptions::default()
+        };
+        fleet.deploy(&format!("web v2 {STEPS}"), options);
+        fleet.settle();
+        start(&mut fleet);
+        fleet.settle();
+        fleet.run(20);
+        check(&fleet, "v1 and 10% v2, port v1, address v1");
+        assert_eq!(fleet.serving("web"), "1:v2 2:v1 3:v1");
+    }
+}
+
+#[test]
+fn an_aborted_canary_is_not_recorded_as_completed() {
+    let mut fleet = updating(STEPS);
+    end_baseline(&mut fleet, true);
+    rollout(&mut fleet, "abort");
+    let aborted = history::deployments(&fleet.state, "shop").nth(1).unwrap();
+    assert_eq!(aborted.outcome, Some(DeploymentOutcome::Superseded));
 }
