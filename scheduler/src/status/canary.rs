@@ -30,6 +30,12 @@ pub(super) fn of(service: &Service, left: Option<&str>) -> Option<AnalysisStatus
     let next_share = service.next_share();
     let next = next_share.map_or_else(|| "promotion".to_owned(), |share| share.to_string());
     let outlook = match (left, verdict::of(rules, analysis)) {
+        (Some(left), Verdict::TooFewRequests { missing }) => {
+            format!(
+                "{next} in {left} if it gets {}",
+                plural(missing, "more request")
+            )
+        }
         (Some(left), _) => format!("{next} in {left}"),
         (None, Verdict::TooFewRequests { missing }) => {
             format!("no verdict yet: needs {}", plural(missing, "more request"))

@@ -187,7 +187,10 @@ fn the_decision_that_finds_a_bad_canary_takes_its_requests_away() {
         fleet.up(&format!("web v3 {STEPS} {settings}"));
         fleet.run(10);
         check(&fleet, "v1 and 10% v3, port v1, address v1");
-        check_status(&fleet, "new version: 0 requests");
+        check_status(
+            &fleet,
+            "if it gets 300 more requests (new version: 0 requests",
+        );
     }
 }
 
