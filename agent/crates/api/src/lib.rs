@@ -45,6 +45,7 @@ use wharfie_sys::tasks;
 
 pub mod backup_schedule;
 mod buildkit;
+mod caller;
 mod context;
 pub mod docker;
 mod endpoint;

@@ -15,6 +15,7 @@ use wharfie_sys::body;
 use wharfie_sys::body::Body;
 use wharfie_sys::go_json::Document;
 
+use super::caller::Caller;
 use super::endpoint::{ApiPath, Endpoint};
 use super::error::{Dialect, EngineError};
 use super::query::Params;
@@ -108,6 +109,11 @@ impl ApiRequest {
             .get()
             .copied()
             .unwrap_or(Origin::Socket)
+    }
+
+    /// Returns the sender, or `None` if a manager has forwarded the request.
+    pub(crate) fn caller(&self) -> Option<&Caller> {
+        self.parts.extensions.get()
     }
 
     /// Returns a header as a string, or `None` if it is not a valid string.

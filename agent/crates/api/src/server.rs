@@ -27,6 +27,7 @@ use wharfie_sys::listener;
 use super::error::{Dialect, EngineError};
 use super::socket::{Socket, SocketStream};
 use super::{Context, docker, route};
+use crate::caller::Caller;
 use crate::read_consistency;
 use crate::request::ApiRequest;
 
@@ -54,7 +55,7 @@ pub(super) async fn run(
             () = restart.cancelled() => break,
             Some(_) = connections.join_next() => {}
             (stream, _) = listener::accept(&listener) => {
-                connections.spawn(serve_connection(context.clone(), stream, shutdown.clone()).boxed());
+                connections.spawn(serve_connection(context.clone(), stream, None, shutdown.clone()).boxed());
             }
         }
     }
@@ -62,8 +63,19 @@ pub(super) async fn run(
     let _ = tokio::time::timeout(SHUTDOWN_GRACE, all_ended).await;
 }
 
-async fn serve_connection(context: Arc<Context>, stream: UnixStream, shutdown: CancellationToken) {
+/// Serves one client. Without a `caller`, it is the administrator who has connected to the socket.
+pub(crate) async fn serve_connection(
+    context: Arc<Context>,
+    stream: UnixStream,
+    caller: Option<Caller>,
+    shutdown: CancellationToken,
+) {
     let socket = Socket::new(stream);
+    let caller = caller.unwrap_or_else(|| Caller {
+        name: socket.peer_name().unwrap_or_else(|| "unknown".to_owned()),
+        origin: "socket".to_owned(),
+        scope: None,
+    });
     let connection = SocketStream::new(socket.clone());
     let has_request = CancellationToken::new();
     let first_request = has_request.clone();
@@ -71,6 +83,7 @@ async fn serve_connection(context: Arc<Context>, stream: UnixStream, shutdown: C
         first_request.cancel();
         let context = context.clone();
         request.extensions_mut().insert(socket.clone());
+        request.extensions_mut().insert(caller.clone());
         async move { Ok::<_, Infallible>(handle(context, request.map(Body::new)).await) }
     });
     let connection = http1::Builder::new()

@@ -58,6 +58,7 @@ pub mod rollout;
 pub mod route_rules;
 pub mod run;
 pub mod schedule;
+pub mod scope;
 pub mod service;
 pub mod sha256;
 pub mod sorted_json;
