@@ -35,6 +35,7 @@ use tracing::{info, warn};
 use wharfie_api::Events;
 use wharfie_api::proxy::ProxyServer;
 use wharfie_builder::{Builder, SandboxConfig, Sandboxes};
+use wharfie_cluster::audit::{AuditLog, Recorder};
 use wharfie_cluster::autolock::{self, KeyFile};
 use wharfie_cluster::identity::{IdentityStoreError, Store};
 use wharfie_cluster::manager::{ManagerError, is_log_readable};
@@ -176,7 +177,8 @@ async fn serve(
     let _lock = process::lock(&config.data_root)?;
     data_formats::check(&config.data_root)?;
     rootless::start_uplink().await?;
-    let Some(key) = unlock_key(&config, &mut kept_sockets, &shutdown).await? else {
+    let recorder = Recorder::default();
+    let Some(key) = unlock_key(&config, &mut kept_sockets, &recorder, &shutdown).await? else {
         remove_sockets(&config);
         return Ok(ExitReason::Stopped);
     };
@@ -204,6 +206,12 @@ async fn serve(
         channels.assignment_rx.clone(),
     );
 
+    let audit = AuditLog::open(
+        &config.data_root.join("audit"),
+        node.clone(),
+        config.description().hostname,
+        recorder.clone(),
+    );
     let api_proxy = ProxyServer::default();
     let role = NodeRole::open(RoleConfig {
         config: &config,
@@ -212,6 +220,7 @@ async fn serve(
         assignment_rx: assignments.last_known_rx.clone(),
         status_rx: channels.status_rx.clone(),
         api_proxy: &api_proxy,
+        audit: &audit,
         peer_images: drivers.puller.peer_images(),
     });
     let role = match role.await {
@@ -270,6 +279,7 @@ async fn serve(
         read_only_socket: config.read_only_socket.clone(),
         operation_errors: channels.operation_error_rx.clone(),
         events,
+        audit: audit.clone(),
         host_shutdown: Default::default(),
         execs: Default::default(),
         buildkit,
@@ -291,7 +301,7 @@ async fn serve(
     let registry = match &config.registry {
         Some(settings) => {
             let peer_images = drivers.puller.peer_images();
-            Some(HostedRegistry::open(settings, peer_images, &role.manager).await?)
+            Some(HostedRegistry::open(settings, peer_images, &role.manager, recorder).await?)
         }
         None => None,
     };
@@ -332,6 +342,7 @@ async fn serve(
     info!(%node, data_root = %config.data_root.display(), "node started");
     notify_systemd();
     let result = tasks.join().await;
+    audit.close().await;
     history.flush(wall_time());
     builder.stop().await;
     if is_default_instance(&config) && networks.names_except(|_| false).is_empty() {
@@ -383,6 +394,7 @@ fn notify_systemd() {
 async fn unlock_key(
     config: &DaemonConfig,
     kept_sockets: &mut KeptSockets,
+    recorder: &Recorder,
     shutdown: &CancellationToken,
 ) -> Result<Option<NodeKey>, RunError> {
     let (data_root, exec_root) = (&config.data_root, &config.exec_root);
@@ -396,7 +408,7 @@ async fn unlock_key(
     warn!("this manager is locked: it stays inactive until you run `wharfie cluster unlock`");
     notify_systemd();
     tokio::select! {
-        (key, unlock_key) = wharfie_api::locked::wait_for_unlock(data_root, &listeners) => {
+        (key, unlock_key) = wharfie_api::locked::wait_for_unlock(data_root, &listeners, recorder) => {
             autolock::remember(exec_root, Some(&unlock_key));
             Ok(Some(key))
         }

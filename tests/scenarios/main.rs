@@ -9,6 +9,7 @@ mod access;
 mod address;
 mod attached;
 mod attributes;
+mod audit;
 mod autoscale;
 mod backup;
 mod bad_days;

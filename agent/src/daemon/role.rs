@@ -14,6 +14,7 @@ use scheduler::control_plane::Command;
 use tokio::sync::watch;
 use wharfie_api::proxy;
 use wharfie_api::proxy::ProxyServer;
+use wharfie_cluster::audit::{self, AuditLog};
 use wharfie_cluster::manager::worker::{self, Statuses};
 use wharfie_cluster::manager::{self, ManagerConfig, ManagerHandle, StartMode, forward};
 use wharfie_cluster::peer::{Admission, RequiredRole, Router};
@@ -39,6 +40,7 @@ pub(super) struct RoleConfig<'a> {
     pub(super) status_rx: watch::Receiver<Statuses>,
     /// Serves API requests that other managers forward to this node.
     pub(super) api_proxy: &'a ProxyServer,
+    pub(super) audit: &'a Arc<AuditLog>,
     pub(super) peer_images: &'a Arc<PeerImages>,
 }
 
@@ -62,6 +64,7 @@ impl NodeRole {
             RequiredRole::Manager,
             config.api_proxy.handler(),
         );
+        let router = router.audited_by(config.audit.recorder().clone());
         let router = config.peer_images.blob_routes(router);
         let router = wharfie_api::node_repository::routes(router, &config.config.data_root);
         let router = wharfie_cluster::reconnect_routes(router, &membership);
@@ -112,6 +115,7 @@ impl NodeRole {
             manager.clone(),
         ));
         let router = wharfie_cluster::join_routes(router, &manager);
+        let router = audit::routes(router, config.audit, &manager);
         let router = wharfie_cluster::run_lease::routes(router, &manager);
         let router = config.peer_images.manager_routes(router, manager.states());
         let router =

@@ -26,7 +26,7 @@ use wharfie_cluster::manager::worker::Statuses;
 use wharfie_cluster::peer::Identities;
 use wharfie_cluster::session::{self, SessionConfig};
 use wharfie_cluster::wireguard_keys::WireGuardKeyStore;
-use wharfie_cluster::{Membership, autolock, fence_command};
+use wharfie_cluster::{Membership, audit, autolock, fence_command};
 use wharfie_compose::settings::{
     BackupSettings, ImageGcSettings, MetricsSettings, ReadinessSettings,
 };
@@ -237,6 +237,8 @@ impl Tasks {
         background.spawn(host_network::run(certificates));
         background.spawn(wireguard_keys.boxed());
         background.spawn(leases.boxed());
+        let audit_log = config.context.audit.clone();
+        background.spawn(audit::run(audit_log, config.membership.clone(), manager.clone()).boxed());
         background.spawn(config.context.plugins.clone().run().boxed());
         background.spawn(fence_command::run(manager.clone()).boxed());
         background.spawn(wharfie_api::run_snapshots(config.context.clone()).boxed());

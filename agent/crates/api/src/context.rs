@@ -12,6 +12,7 @@ use wharfie_archive::mirror::Mirror;
 use wharfie_builder::Builder;
 use wharfie_buildkit::BuildKit;
 use wharfie_cluster::Membership;
+use wharfie_cluster::audit::AuditLog;
 use wharfie_cluster::autolock::KeyFile;
 use wharfie_cluster::manager::ManagerHandle;
 use wharfie_compose::settings::{UiSettings, Webhook};
@@ -70,6 +71,7 @@ pub struct Context {
     pub operation_errors: watch::Receiver<OperationErrors>,
     pub host_shutdown: HostShutdown,
     pub events: Arc<Events>,
+    pub audit: Arc<AuditLog>,
     pub execs: Execs,
     pub buildkit: Arc<BuildKit>,
     pub quorum_backoff: QuorumBackoff,

@@ -43,6 +43,7 @@ use tokio_util::sync::CancellationToken;
 use wharfie_model::node::Role;
 use wharfie_sys::tasks;
 
+mod audit;
 pub mod backup_schedule;
 mod buildkit;
 mod caller;
@@ -54,6 +55,7 @@ mod filters;
 mod frame;
 mod hijack;
 mod listen;
+mod local_client;
 pub mod locked;
 pub mod node_repository;
 mod paused_for_copy;
@@ -93,7 +95,7 @@ pub use x::delivery::replicate::replicate_images;
 pub use x::delivery::second_copies::keep_second_copies;
 pub use x::volumes::snapshots::before_update::deployer;
 
-/// Serves the sockets until shutdown, then gives open connections a short grace period. Remote
+/// Serves the sockets until shutdown, then gives open connections a short grace period. Web UI
 /// clients are forwarded to `socket`, which is one of those sockets. Meanwhile, events are
 /// published, saved and sent to webhooks.
 pub async fn serve(
@@ -124,7 +126,7 @@ pub async fn serve(
         .map(|listener| server::run(context.clone(), listener, shutdown.clone()));
     let remote = remote
         .into_iter()
-        .map(|listener| remote::serve(listener, socket.clone(), shutdown.clone()));
+        .map(|listener| remote::serve(context.clone(), listener, shutdown.clone()));
     let ui = ui::serve(context.clone(), socket.clone(), shutdown.clone());
     let readers = ui::serve_readers(context.clone(), socket.clone(), shutdown.clone());
     futures::future::join4(join_all(servers), join_all(remote), ui, readers).await;

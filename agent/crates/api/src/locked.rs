@@ -18,6 +18,7 @@ use hyper_util::rt::TokioIo;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::mpsc;
 use wharfie_api_types::x::locked::{LockedInfo, LockedSwarm, LockedVersion, UnlockRequest};
+use wharfie_cluster::audit::Recorder;
 use wharfie_sys::body::Body;
 use wharfie_sys::encryption::NodeKey;
 use wharfie_sys::listener;
@@ -27,14 +28,18 @@ use super::endpoint::{Endpoint, SwarmEndpoint, SystemEndpoint};
 use super::error::{Dialect, EngineError};
 use super::request::ApiRequest;
 use super::response::{self, ApiResult};
-use super::{docker, server};
+use super::{audit, docker, local_client, server};
 
 /// The node's key and the unlock key that unlocked it.
 type Unlocked = (NodeKey, String);
 
 /// Serves the sockets until a request supplies the right key. Later clients wait in the sockets'
-/// backlog for the full API.
-pub async fn wait_for_unlock(data_root: &Path, listeners: &[UnixListener]) -> Unlocked {
+/// backlog for the full API. Attempts to unlock are recorded, and written once the node has started.
+pub async fn wait_for_unlock(
+    data_root: &Path,
+    listeners: &[UnixListener],
+    recorder: &Recorder,
+) -> Unlocked {
     let (unlocked_tx, mut unlocked_rx) = mpsc::channel(1);
     loop {
         let accepting = listeners
@@ -44,17 +49,27 @@ pub async fn wait_for_unlock(data_root: &Path, listeners: &[UnixListener]) -> Un
             biased;
             Some(unlocked) = unlocked_rx.recv() => return unlocked,
             ((stream, _), ..) = select_all(accepting) => {
-                tasks::spawn(serve(stream, data_root.to_owned(), unlocked_tx.clone()));
+                tasks::spawn(serve(stream, data_root.to_owned(), unlocked_tx.clone(), recorder.clone()));
             }
         }
     }
 }
 
-async fn serve(stream: UnixStream, data_root: PathBuf, unlocked_tx: mpsc::Sender<Unlocked>) {
+async fn serve(
+    stream: UnixStream,
+    data_root: PathBuf,
+    unlocked_tx: mpsc::Sender<Unlocked>,
+    recorder: Recorder,
+) {
+    let caller = local_client::identify(&stream, None);
     let service = service_fn(|request: Request<Incoming>| async {
+        let attempt = (!request.method().is_safe()).then(|| audit::attempt_of(&caller, &request));
         let answer = respond(request.map(Body::new), &data_root, &unlocked_tx).await;
         let mut response: Response<Body> =
             answer.unwrap_or_else(|error| error.into_response(Dialect::Wharfie));
+        if let Some(attempt) = attempt {
+            recorder.record(attempt.answered(response.status().as_u16()));
+        }
         server::add_docker_headers(response.headers_mut());
         Ok::<_, Infallible>(response)
     });

@@ -27,12 +27,14 @@ use wharfie_sys::listener;
 use super::error::{Dialect, EngineError};
 use super::socket::{Socket, SocketStream};
 use super::{Context, docker, route};
+use crate::audit::PendingEntry;
 use crate::caller::Caller;
+use crate::local_client;
 use crate::read_consistency;
 use crate::request::ApiRequest;
 
 /// Grace period for in-flight requests on shutdown. Streams never finish on their own.
-const SHUTDOWN_GRACE: Duration = Duration::from_millis(500);
+pub(super) const SHUTDOWN_GRACE: Duration = Duration::from_millis(500);
 
 /// How long a newly connected client has to send its first request when the node shuts down or
 /// restarts.
@@ -70,12 +72,12 @@ pub(crate) async fn serve_connection(
     caller: Option<Caller>,
     shutdown: CancellationToken,
 ) {
-    let socket = Socket::new(stream);
-    let caller = caller.unwrap_or_else(|| Caller {
-        name: socket.peer_name().unwrap_or_else(|| "unknown".to_owned()),
-        origin: "socket".to_owned(),
-        scope: None,
+    // The gateway names the caller in each request.
+    let caller = caller.or_else(|| {
+        let is_gateway = local_client::is_own_process(&stream);
+        (!is_gateway).then(|| local_client::identify(&stream, Some(&*context.state())))
     });
+    let socket = Socket::new(stream);
     let connection = SocketStream::new(socket.clone());
     let has_request = CancellationToken::new();
     let first_request = has_request.clone();
@@ -83,7 +85,10 @@ pub(crate) async fn serve_connection(
         first_request.cancel();
         let context = context.clone();
         request.extensions_mut().insert(socket.clone());
-        request.extensions_mut().insert(caller.clone());
+        let caller = caller
+            .clone()
+            .unwrap_or_else(|| Caller::forwarded_by_gateway(request.headers()));
+        request.extensions_mut().insert(caller);
         async move { Ok::<_, Infallible>(handle(context, request.map(Body::new)).await) }
     });
     let connection = http1::Builder::new()
@@ -108,7 +113,8 @@ pub(crate) async fn serve_connection(
 }
 
 /// Responds to one request; errors become responses, too.
-pub(super) async fn handle(context: Arc<Context>, request: Request<Body>) -> Response<Body> {
+pub(super) async fn handle(context: Arc<Context>, mut request: Request<Body>) -> Response<Body> {
+    let entry = PendingEntry::begin(&context, &mut request);
     let started = Instant::now();
     let (method, path) = (request.method().clone(), request.uri().path().to_owned());
     // With the highest level, so that no log level hides it.
@@ -117,6 +123,9 @@ pub(super) async fn handle(context: Arc<Context>, request: Request<Body>) -> Res
         Ok(response) => response,
         Err((dialect, error)) => error.into_response(dialect),
     };
+    if let Some(entry) = entry {
+        entry.finish(&response);
+    }
     add_docker_headers(response.headers_mut());
     tracing::debug!(
         %method, path, status = response.status().as_u16(), elapsed = ?started.elapsed(),

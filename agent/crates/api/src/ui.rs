@@ -42,7 +42,6 @@ use super::error::EngineError;
 use super::remote::ServerTls;
 use super::response::{self, ApiResult};
 
-pub(super) use self::gateway::USER_HEADER;
 pub use self::gateway::{Connect, Connection, Gateway};
 use self::gateway::{GatewayConfig, TokenUse};
 
@@ -51,12 +50,13 @@ use self::gateway::{GatewayConfig, TokenUse};
 const OPEN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Name and content of each file.
-const FILES: [(&str, &str); 17] = [
+const FILES: [(&str, &str); 18] = [
     ("index.html", include_str!("ui/page/index.html")),
     ("style.css", include_str!("ui/page/style.css")),
     ("icon.svg", include_str!("ui/page/icon.svg")),
     ("app.js", include_str!("ui/page/app.js")),
     ("api.js", include_str!("ui/page/api.js")),
+    ("audit.js", include_str!("ui/page/audit.js")),
     ("charts.js", include_str!("ui/page/charts.js")),
     ("confirm.js", include_str!("ui/page/confirm.js")),
     ("dom.js", include_str!("ui/page/dom.js")),
@@ -197,6 +197,7 @@ fn gateway_config(context: &Context, socket: PathBuf) -> GatewayConfig {
         hosts: Vec::new(),
         tls: None,
         token_use: TokenUse::Never,
+        recorder: Some(context.audit.recorder().clone()),
         access: Box::new(move || states.borrow().ui_access.clone()),
         connect: Box::new(move || {
             let socket = socket.clone();

@@ -22,6 +22,7 @@ use scheduler::state::State;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
+use wharfie_api_types::x::audit::{ANONYMOUS, Attempt};
 use wharfie_model::cluster::{Cluster, Secret};
 use wharfie_model::id::NodeId;
 use wharfie_model::node::{Availability, NodeConflict, NodeDescription, Role};
@@ -287,8 +288,14 @@ fn is_unavailable(status: u16) -> bool {
 #[must_use]
 pub fn join_routes(router: Router, manager: &ManagerHandle) -> Router {
     router
-        .open("/peer/join", open_handler(manager, accept_node))
-        .open("/peer/key", open_handler(manager, rotate_key))
+        .open(
+            "/peer/join",
+            open_handler(manager, accept_node, describe_join),
+        )
+        .open(
+            "/peer/key",
+            open_handler(manager, rotate_key, describe_rotation),
+        )
         .route(
             "/peer/renew",
             RequiredRole::Member,
@@ -346,28 +353,61 @@ impl Rejection {
 fn open_handler<R, F>(
     manager: &ManagerHandle,
     issue: impl Fn(ManagerHandle, R) -> F + Send + Sync + 'static,
+    describe: fn(&State, &R) -> Attempt,
 ) -> OpenHandler
 where
-    R: DeserializeOwned,
+    R: DeserializeOwned + 'static,
     F: Future<Output = Result<IssuedCertificate, Rejection>> + Send + 'static,
 {
     let manager = manager.clone();
     Arc::new(move |body| {
-        let issuing = parse_json(&body).map(|request| issue(manager.clone(), request));
+        let issuing = parse_json::<R>(&body).map(|request| {
+            let attempt = describe(&manager.state(), &request);
+            (attempt, issue(manager.clone(), request))
+        });
         Box::pin(async move {
-            let issued = match issuing {
-                Ok(issuing) => issuing.await,
+            let (mut attempt, issued) = match issuing {
+                Ok((attempt, issuing)) => (attempt, issuing.await),
                 Err(error) => return error.refusal(),
             };
             match issued {
-                Ok(issued) => answer(&PeerJoinResponse::Issued(issued)),
+                Ok(issued) => {
+                    // Without a token, the caller has proved that it has a member's key.
+                    if attempt.user == ANONYMOUS {
+                        attempt.user = "node key".to_owned();
+                    }
+                    audited(answer(&PeerJoinResponse::Issued(issued)), attempt)
+                }
                 Err(Rejection::NotLeader(leader)) => {
                     answer(&PeerJoinResponse::Redirect(RedirectToLeader { leader }))
                 }
-                Err(rejection) => rejection.into_response(),
+                Err(rejection) => audited(rejection.into_response(), attempt),
             }
         })
     })
+}
+
+/// Asks the router to add the request to the audit log. It knows the origin.
+fn audited(mut response: Response<Body>, attempt: Attempt) -> Response<Body> {
+    response.extensions_mut().insert(attempt);
+    response
+}
+
+fn describe_join(state: &State, join: &PeerJoinRequest) -> Attempt {
+    let token = state.cluster.as_ref().zip(join.secret.as_ref());
+    let role = token.and_then(|(cluster, secret)| cluster.role_of(secret));
+    let user = role.map_or_else(|| ANONYMOUS.to_owned(), |role| format!("{role} token"));
+    let attempt = Attempt::new(user, "", "node.join").on(&join.description.hostname);
+    attempt.with("id", join.node.short())
+}
+
+fn describe_rotation(state: &State, rotation: &RotateKeyRequest) -> Attempt {
+    Attempt::new(ANONYMOUS, "", "node.rotate_key").on(name_of(state, &rotation.node))
+}
+
+fn name_of(state: &State, node: &NodeId) -> String {
+    let row = state.nodes.get(node);
+    row.map_or(node.short(), |row| row.name()).to_owned()
 }
 
 async fn accept_node(
@@ -544,8 +584,12 @@ async fn handle_leave(
         // The clone discards its copy of the identity, and the real node stays in the cluster.
         return answer(&LeaveProgress::Removed);
     }
+    let name = name_of(&manager.state(), &node);
+    let attempt = Attempt::new("node key", "", "node.leave").on(name);
     match execute(&manager, Command::LeaveCluster { node, force }).await {
-        Ok(reply) => answer(&LeaveProgress::from(reply)),
+        // The node asks again until it is removed.
+        Ok(Reply::NodeDemoted) => answer(&LeaveProgress::Demoted),
+        Ok(reply) => audited(answer(&LeaveProgress::from(reply)), attempt),
         Err(rejection) => rejection.into_response(),
     }
 }

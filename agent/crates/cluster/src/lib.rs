@@ -36,6 +36,7 @@
 pub mod acme;
 mod address;
 pub mod advertise;
+pub mod audit;
 pub mod autolock;
 pub mod ca_rotation;
 mod certificate_renewal;

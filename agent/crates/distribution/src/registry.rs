@@ -11,6 +11,7 @@
 //!
 //! Source: OCI distribution specification 1.1.
 
+mod audit;
 mod bodies;
 mod login;
 pub(super) mod managers;
@@ -42,6 +43,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, interval, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
+use wharfie_cluster::audit::Recorder;
 use wharfie_cluster::manager::ManagerHandle;
 use wharfie_compose::settings::RegistrySettings;
 use wharfie_image::hosted::without_duplicates;
@@ -110,6 +112,7 @@ pub struct HostedRegistry {
     logins: Logins,
     uploads: Uploads,
     certificates: Certificates,
+    recorder: Recorder,
 }
 
 impl HostedRegistry {
@@ -122,6 +125,7 @@ impl HostedRegistry {
         settings: &RegistrySettings,
         peer_images: &Arc<PeerImages>,
         manager: &ManagerHandle,
+        recorder: Recorder,
     ) -> Result<(Arc<Self>, TcpListener), RegistryServerError> {
         check(settings)?;
         let address = settings.listen;
@@ -144,6 +148,7 @@ impl HostedRegistry {
             logins: Logins::new(settings.htpasswd.clone(), settings.anonymous_pull),
             uploads: Uploads::default(),
             certificates: Certificates::new(source),
+            recorder,
         };
         Ok((Arc::new(registry), listener))
     }
@@ -195,7 +200,7 @@ impl HostedRegistry {
         };
         let service = service_fn(move |request| {
             let registry = self.clone();
-            async move { Ok::<_, Infallible>(registry.answer(request).await) }
+            async move { Ok::<_, Infallible>(registry.answer(request, from).await) }
         });
         // Clients can disconnect at any time.
         let _ = listener::http1(IDLE_TIMEOUT)
@@ -204,13 +209,24 @@ impl HostedRegistry {
             .await;
     }
 
-    async fn answer(self: Arc<Self>, request: Request<Incoming>) -> Response<Body> {
+    async fn answer(
+        self: Arc<Self>,
+        request: Request<Incoming>,
+        from: SocketAddr,
+    ) -> Response<Body> {
         let (method, path) = (request.method().clone(), request.uri().path().to_owned());
+        let login = request.headers().get(AUTHORIZATION);
+        let user = login.and_then(|login| login::claimed_user(login.to_str().ok()?));
         let answered = self.respond(request).await;
         let mut response = answered.unwrap_or_else(Refusal::into_response);
         let version = HeaderValue::from_static("registry/2.0");
         response.headers_mut().insert(API_VERSION, version);
         let status = response.status().as_u16();
+        if let Ok(route) = Route::parse(&path, &self.name)
+            && let Some(attempt) = audit::attempt(&method, &route, user, from.ip(), status)
+        {
+            self.recorder.record(attempt);
+        }
         tracing::debug!(%method, path, status, "the registry responded to a request");
         response
     }

@@ -12,12 +12,14 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
+use std::ops::ControlFlow;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use wharfie_model::time::Timestamp;
 
+use super::if_exists;
 use super::time_format::unix_seconds;
 
 const EXTENSION: &str = "jsonl";
@@ -107,6 +109,27 @@ impl RollingLog {
                 .filter_map(|line| std::str::from_utf8(line).ok())
                 .filter(|line| !line.is_empty())
                 .for_each(&mut handle);
+        }
+        Ok(())
+    }
+
+    /// Passes the lines to `handle`, newest first, until it breaks.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a file cannot be read.
+    pub fn read_backward(
+        &self,
+        mut handle: impl FnMut(&[u8]) -> ControlFlow<()>,
+    ) -> io::Result<()> {
+        for start in self.files().into_iter().rev() {
+            // Another thread may have deleted the file in the meantime.
+            let bytes = if_exists::found(fs::read(self.path(start)))?.unwrap_or_default();
+            let lines = bytes.rsplit(|byte| *byte == b'\n');
+            let mut lines = lines.filter(|line| !line.is_empty());
+            if lines.try_for_each(&mut handle).is_break() {
+                break;
+            }
         }
         Ok(())
     }

@@ -10,6 +10,7 @@ use crate::project::Context;
 
 pub(crate) mod agent;
 mod attach;
+mod audit;
 mod build;
 mod builder;
 mod check;
@@ -115,6 +116,7 @@ pub(crate) enum Command {
     Wait(wait::Args),
     Why(why::Args),
     Events(events::Args),
+    Audit(audit::Args),
     Dashboard(dashboard::Args),
     Ui(ui::Args),
     Token(token::Args),
@@ -187,6 +189,7 @@ impl Command {
             Self::Wait(args) => args.run(context).await,
             Self::Why(args) => args.run(context).await,
             Self::Events(args) => args.run(context).await,
+            Self::Audit(args) => args.run(context).await,
             Self::Dashboard(args) => {
                 context.unless_dry_run("open the dashboard")?;
                 args.run(context).await

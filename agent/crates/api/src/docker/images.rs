@@ -32,6 +32,7 @@ use wharfie_sys::time_format;
 use super::containers::check_platform;
 use super::progress;
 use crate::Context;
+use crate::audit::late_result;
 use crate::error::{EngineError, bad_request};
 use crate::filters::Filters;
 use crate::request::ApiRequest;
@@ -485,8 +486,15 @@ where
     let error_event = |error: &ImageError| ProgressEvent::Error(ErrorChain(error).to_string());
     let progress = Progress::new();
     let mut reader = progress.reader();
-    let mut operation = Box::pin(start(progress));
-    let (body_tx, response) = response::stream("application/json");
+    let (result_tx, late_result) = late_result::channel();
+    let operation = start(progress);
+    let mut operation = Box::pin(async move {
+        let result = operation.await;
+        result_tx.send(&result);
+        result
+    });
+    let (body_tx, mut response) = response::stream("application/json");
+    response.extensions_mut().insert(late_result);
     let (first_events, mut has_ended) = tokio::select! {
         biased;
         result = &mut operation => match (result, early_error) {

@@ -46,6 +46,18 @@ macro_rules! endpoints {
                 )+}
             }
 
+            pub(super) fn name(&self) -> &'static str {
+                match self {$(
+                    Self::$variant { .. } => stringify!($variant),
+                )+}
+            }
+
+            pub(super) fn parameters(&self) -> Vec<&str> {
+                match self {$(
+                    Self::$variant $({ $($param),+ })? => vec![$($($param.as_str()),+)?],
+                )+}
+            }
+
             pub(super) fn policy(&self) -> super::Policy<'_> {
                 match self {$(
                     Self::$variant $({ $($param),+ })? => super::Policy {
@@ -136,6 +148,20 @@ macro_rules! groups {
             pub(crate) fn path(&self) -> &'static str {
                 match self {
                     $(Self::$variant(endpoint) => endpoint.path(),)+
+                }
+            }
+
+            /// Returns the names of the group and of the variant, such as `Container` and `Logs`.
+            pub(crate) fn names(&self) -> (&'static str, &'static str) {
+                match self {
+                    $(Self::$variant(endpoint) => (stringify!($variant), endpoint.name()),)+
+                }
+            }
+
+            /// Returns the values of the path's parameters.
+            pub(crate) fn parameters(&self) -> Vec<&str> {
+                match self {
+                    $(Self::$variant(endpoint) => endpoint.parameters(),)+
                 }
             }
 

@@ -9,6 +9,7 @@ use scheduler::reconcile::rebalance::{MoveStatus, RebalancePlan};
 use scheduler::status::{PullStatus, StackStatus};
 use scheduler::why::Why;
 use wharfie_api_types::docker::plugin::PluginStatus;
+use wharfie_api_types::x::audit::AuditEntry;
 use wharfie_api_types::x::build::{BuildEvent, ContextListing, MissingFiles};
 use wharfie_api_types::x::cluster::{
     CaView, ClusterInfo, InitRequest, JoinRequest, JoinResponse, LeaveRequest, LockAnswer,
@@ -419,6 +420,10 @@ described_endpoints! {
         History = GET "/x/history",
             state: None, node: Receiver, token: Allow, session: Read, peer: Deny,
             query: [since, until, step, stack, service], request: Empty, response: Json<HistoryAnswer>;
+        /// Streams the audit log, oldest entry first.
+        Audit = GET "/x/audit",
+            state: None, node: Receiver, token: Allow, session: Read, peer: Deny,
+            query: [since, until, tail, follow, filters], request: Empty, response: Lines<AuditEntry>;
         /// Lists the domains of all stacks, with their certificates.
         Ingress = GET "/x/ingress",
             state: None, node: Manager, token: Allow, session: Deny, peer: Deny,

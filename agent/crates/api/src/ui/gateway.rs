@@ -35,6 +35,7 @@ use tokio_util::sync::CancellationToken;
 use wharfie_api_types::header::STALE_HEADER;
 use wharfie_api_types::x::ui::SESSION_PATH;
 use wharfie_api_types::x::ui::{LoggedIn, Login, SessionRights, Ticket};
+use wharfie_cluster::audit::{Attempt, Recorder};
 use wharfie_cluster::identity::new_secret;
 use wharfie_model::ui_access::{UiAccess, UiToken};
 use wharfie_sys::body::{self, Body};
@@ -45,6 +46,8 @@ use wharfie_sys::time_format::unix_seconds;
 
 use super::guard;
 use super::session::{self, PassKind};
+use crate::audit;
+use crate::caller::{Caller, ORIGIN_HEADER, USER_HEADER};
 use crate::endpoint::SessionAccess;
 use crate::error::{Dialect, EngineError, bad_request};
 use crate::remote::ServerTls;
@@ -71,10 +74,7 @@ const WRONG_TOKEN_DELAY: Duration = Duration::from_secs(1);
 /// Maximum number of queued logins. Further logins are rejected.
 const MAX_WAITING_LOGINS: usize = 8;
 
-/// Header with the web UI user's name, set on requests that the node's gateway forwards. Only users
-/// with socket access can send it.
-pub(crate) const USER_HEADER: &str = "wharfie-user";
-
+const LOGIN_ACTION: &str = "ui.login";
 const TICKET_PATH: &str = "/ui/ticket";
 /// The header that carries the page's half of a session.
 const PAGE_HEADER: &str = "wharfie-page";
@@ -103,6 +103,8 @@ pub(super) struct GatewayConfig {
     /// `None` for a loopback port.
     pub(super) tls: Option<ServerTls>,
     pub(super) token_use: TokenUse,
+    /// Takes logins and refusals. `None` outside of a node's process.
+    pub(super) recorder: Option<Recorder>,
     /// Returns the current tokens.
     pub(super) access: Box<dyn Fn() -> Arc<UiAccess> + Send + Sync>,
     pub(super) connect: Connect,
@@ -147,6 +149,7 @@ impl Gateway {
             hosts: Vec::new(),
             tls: None,
             token_use: TokenUse::Once,
+            recorder: None,
             access: Box::new(move || access.clone()),
             connect,
         });
@@ -212,11 +215,18 @@ impl Gateway {
     async fn handle(
         self: &Arc<Self>,
         client: IpAddr,
-        request: Request<Incoming>,
+        mut request: Request<Incoming>,
     ) -> Response<Body> {
+        request.extensions_mut().insert(client);
+        let refusal = self.describe_refusal(client, &request);
         let mut response = match self.respond(client, request).await {
             Ok(response) => response,
-            Err(error) => error.into_response(Dialect::Wharfie),
+            Err(error) => {
+                if let Some(refusal) = refusal {
+                    self.record(refusal.answered(error.status().as_u16()));
+                }
+                error.into_response(Dialect::Wharfie)
+            }
         };
         let headers = response.headers_mut();
         let no_store = HeaderValue::from_static("no-store");
@@ -224,6 +234,34 @@ impl Gateway {
         let no_sniff = HeaderValue::from_static("nosniff");
         headers.insert(header::X_CONTENT_TYPE_OPTIONS, no_sniff);
         response
+    }
+
+    /// Returns the audit entry for a request, in case it does not reach the API. Returns `None` for a read without
+    /// credentials, since that is how the page finds out that it has to ask for a login.
+    fn describe_refusal(&self, client: IpAddr, request: &Request<Incoming>) -> Option<Attempt> {
+        let (headers, is_read) = (request.headers(), request.method().is_safe());
+        let user = self.user_of(headers).ok();
+        if is_read && user.is_none() && bearer_token(headers).is_none() {
+            return None;
+        }
+        let caller = Caller::of_gateway(user.as_deref(), &self.origin(client));
+        if request.method() == http::Method::POST && request.uri().path() == SESSION_PATH {
+            return Some(Attempt::new(caller.name, caller.origin, LOGIN_ACTION));
+        }
+        Some(audit::attempt_of(&caller, request))
+    }
+
+    fn origin(&self, client: IpAddr) -> String {
+        match self.config.token_use {
+            TokenUse::Never => "read-only socket".to_owned(),
+            TokenUse::Once | TokenUse::Often => format!("web {}", client.to_canonical()),
+        }
+    }
+
+    fn record(&self, attempt: Attempt) {
+        if let Some(recorder) = &self.config.recorder {
+            recorder.record(attempt);
+        }
     }
 
     async fn respond(self: &Arc<Self>, client: IpAddr, request: Request<Incoming>) -> ApiResult {
@@ -369,6 +407,8 @@ impl Gateway {
                 "the user no longer exists".to_owned(),
             ));
         };
+        let caller = Caller::of_gateway(Some(user), &self.origin(client));
+        self.record(Attempt::new(caller.name, caller.origin, LOGIN_ACTION).answered(200));
         let page_token = session::page_token(&access, &session);
         let mut response = response::json(&LoggedIn { page_token })?;
         self.set_cookie(&mut response, &session)?;
@@ -478,8 +518,11 @@ impl Gateway {
         if let Some(agent) = parts.headers.get(header::USER_AGENT) {
             request = request.header(header::USER_AGENT, agent);
         }
+        if let Some(client) = parts.extensions.get::<IpAddr>() {
+            request = request.header(ORIGIN_HEADER, self.origin(*client));
+        }
         // With `wharfie ui`, the socket knows the user.
-        if let Some(user) = user.filter(|_| self.config.token_use == TokenUse::Often) {
+        if let Some(user) = user.filter(|_| self.config.token_use != TokenUse::Once) {
             request = request.header(USER_HEADER, user);
         }
         let request = request

@@ -27,6 +27,7 @@ use wharfie_sys::{if_exists, tasks};
 
 use super::login;
 use crate::Context;
+use crate::audit::late_result;
 use crate::endpoint::body::{BuildLines, Json};
 use crate::error::{EngineError, bad_request};
 use crate::request::ApiRequest;
@@ -151,12 +152,15 @@ pub(crate) fn stream_build(
     mut lines: impl FnMut(BuildEvent) -> Vec<Bytes> + Send + 'static,
     cancel: CancellationToken,
 ) -> Response<Body> {
-    let (body_tx, response) = response::stream("application/json");
+    let (body_tx, mut response) = response::stream("application/json");
+    let (result_tx, late_result) = late_result::channel();
+    response.extensions_mut().insert(late_result);
     tasks::spawn(async move {
         let (event_tx, mut event_rx) = mpsc::unbounded_channel();
         let building = async {
             let events = event_tx.clone();
             let built = building(event_tx).await;
+            result_tx.send(&built);
             match built {
                 Ok(built) => context.events.image_created(&built.image),
                 Err(error) => {

@@ -25,13 +25,13 @@ use super::{
     delivery, deploy_check, exposed_port, host_paths, image_resolution, linked_paths, login, wake,
 };
 use crate::Context;
+use crate::caller::USER_HEADER;
 use crate::endpoint::body::Json;
 use crate::error::{EngineError, bad_request};
 use crate::request::ApiRequest;
 use crate::response::ApiResult;
 use crate::rootless;
 use crate::typed::JsonRequest;
-use crate::ui::USER_HEADER;
 
 /// A deployment that was checked on this host, with the user's logins.
 pub(super) struct Prepared {

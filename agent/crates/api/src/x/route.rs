@@ -107,6 +107,7 @@ pub(crate) async fn view(
     dispatch! { endpoint, request;
         ViewEndpoint::WatchOverview => overview::watch(context, &request),
         ViewEndpoint::History => history::history(&context, &request).await,
+        ViewEndpoint::Audit => super::audit::list(&context, &request).await,
         ViewEndpoint::Ingress => ingress::status(&context).await,
         ViewEndpoint::IngressRequests => super::route_requests::of_cluster(&context).await,
         ViewEndpoint::Jobs => jobs::list(&context),

@@ -1,6 +1,7 @@
 //! Maps the paths between nodes to their handlers, and checks the caller's program and role.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -8,11 +9,13 @@ use futures::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::{Request, Response, StatusCode};
 use parking_lot::Mutex;
+use wharfie_api_types::x::audit::{ANONYMOUS, Attempt};
 use wharfie_model::id::NodeId;
 use wharfie_sys::body::Body;
 
 use super::exchange::{read_unauthenticated, refuse_caller_program};
 use super::{AdmissionError, Caller, CallerRole, refuse};
+use crate::audit::Recorder;
 
 /// The refusal for a [`CallerRole::UnlistedManager`].
 const UNLISTED_MANAGER: &str = "the worker refuses this manager, which is not among the managers that it last knew. If the cluster was restored from a former manager's backup, run `wharfie leave --force` on the worker, join it again, and keep its data with `wharfie volume adopt`";
@@ -52,6 +55,7 @@ pub struct Router {
     open: Vec<(&'static str, OpenHandler)>,
     /// The unlisted managers whose refusal was logged. They retry every few seconds.
     refused_managers: Arc<Mutex<BTreeSet<NodeId>>>,
+    recorder: Recorder,
 }
 
 #[derive(Clone)]
@@ -64,6 +68,13 @@ struct Route {
 impl Router {
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Records each [`Attempt`] that a handler adds to the extensions of its response, and each request of a stranger.
+    #[must_use]
+    pub fn audited_by(mut self, recorder: Recorder) -> Self {
+        self.recorder = recorder;
+        self
     }
 
     /// Serves a path or, if it ends with a slash, everything under it. The longest matching path
@@ -124,6 +135,28 @@ impl Router {
             };
         }
         (route.handler)(caller, request).await
+    }
+
+    /// Adds a member's request to the audit log, if its handler asks for that.
+    pub(super) fn audit(&self, from: SocketAddr, response: &Response<Body>) {
+        if let Some(attempt) = response.extensions().get::<Attempt>() {
+            self.record(from, attempt.clone(), response);
+        }
+    }
+
+    /// Like [`Self::audit`] for a caller without an accepted certificate, whose refusal is always recorded.
+    pub(super) fn audit_stranger(&self, from: SocketAddr, response: &Response<Body>) {
+        if response.status().is_success() || response.extensions().get::<Attempt>().is_some() {
+            return self.audit(from, response);
+        }
+        let attempt = Attempt::new(ANONYMOUS, "", "node.connect");
+        self.record(from, attempt, response);
+    }
+
+    fn record(&self, from: SocketAddr, mut attempt: Attempt, response: &Response<Body>) {
+        attempt.origin = format!("cluster {}", from.ip().to_canonical());
+        let status = response.status().as_u16();
+        self.recorder.record(attempt.answered(status));
     }
 
     fn refuse_unlisted_manager(&self, manager: &NodeId) -> Response<Body> {

@@ -184,7 +184,11 @@ impl IncomingConnection {
                 carries_streams.store(true, Ordering::Relaxed);
             }
             let (router, caller) = (router.clone(), caller.clone());
-            async move { Ok::<_, Infallible>(router.answer(Some(caller), request).await) }
+            async move {
+                let response = router.answer(Some(caller), request).await;
+                router.audit(from, &response);
+                Ok::<_, Infallible>(response)
+            }
         });
         let served = listener::http1(IDLE_TIMEOUT)
             .max_buf_size(MEMBER_BUFFER_BYTES)
@@ -233,10 +237,12 @@ impl IncomingConnection {
         let handler = service_fn(move |request| {
             let router = router.clone();
             async move {
-                Ok::<_, Infallible>(match error {
+                let response = match error {
                     None => router.answer(None, request).await,
                     Some(error) => refuse(StatusCode::FORBIDDEN, error.to_string()),
-                })
+                };
+                router.audit_stranger(from, &response);
+                Ok::<_, Infallible>(response)
             }
         });
         let serving = listener::http1(UNAUTHENTICATED_HEADER_TIMEOUT)

@@ -180,6 +180,18 @@ impl Logins {
     }
 }
 
+/// Returns the user that an `Authorization` header names, without checking it.
+pub(super) fn claimed_user(header: &str) -> Option<String> {
+    let (scheme, value) = header.split_once(' ')?;
+    let user = if scheme.eq_ignore_ascii_case("bearer") {
+        let (user, _) = value.trim().split_once('.')?;
+        String::from_utf8(hex::decode(user).ok()?).ok()?
+    } else {
+        basic(value.trim())?.0
+    };
+    (!user.is_empty()).then_some(user)
+}
+
 /// Validates the users file.
 ///
 /// # Errors

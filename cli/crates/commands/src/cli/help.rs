@@ -29,6 +29,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
         &[
             "why",
             "events",
+            "audit",
             "top",
             "stats",
             "port",

@@ -3,8 +3,10 @@
 //   #/                        nodes and services
 //   #/service/STACK/NAME      the same, plus one service; with /log appended, its log
 //   #/events                  events
+//   #/audit                   the audit log
 
 import { get, logOut } from "./api.js";
+import { followAudit } from "./audit.js";
 import { History } from "./charts.js";
 import { openDialog } from "./confirm.js";
 import { element, setAttribute, setText } from "./dom.js";
@@ -25,7 +27,9 @@ const picture = new Picture();
 const history = new History(() => draw());
 const live = new Live(picture, () => draw());
 const panel = new ServicePanel(part("service"), history);
-let endEvents = null;
+/** The views that follow a stream of their own, and the function that ends each open stream. */
+const STREAMS = { events: followEvents, audit: followAudit };
+const endStream = {};
 let isDue = false;
 
 /** Redraws before the next frame, coalescing multiple changes. */
@@ -41,19 +45,12 @@ function draw() {
 function drawNow() {
   if (!part("login").hidden) return;
   const [, view, stack, name, section] = location.hash.split("/").map(decode);
-  const isEvents = view === "events";
-  setAttribute(part("events"), "hidden", !isEvents);
-  setAttribute(part("overview"), "hidden", isEvents);
-  setAttribute(part("to-events"), "aria-current", isEvents && "page");
-  setAttribute(part("to-services"), "aria-current", !isEvents && "page");
+  const isStream = Object.hasOwn(STREAMS, view);
+  for (const id of Object.keys(STREAMS)) showStream(id, id === view);
+  setAttribute(part("overview"), "hidden", isStream);
+  setAttribute(part("to-services"), "aria-current", !isStream && "page");
   showConnection();
-  if (isEvents) {
-    endEvents ??= followEvents(part("events"));
-    return;
-  }
-  endEvents?.();
-  endEvents = null;
-  if (live.seenAt === 0) return;
+  if (isStream || live.seenAt === 0) return;
   const service = view === "service" ? picture.services.get(keyOf({ stack, name })) : undefined;
   setAttribute(part("overview"), "class", service && "divided");
   const filter = part("filter").value.trim();
@@ -61,6 +58,17 @@ function drawNow() {
   showNodes(part("nodes"), picture, history, filter, service && keyOf(service));
   showServices(part("services"), picture, history, filter, service && keyOf(service));
   panel.show(service, section === "log" ? "/log" : "");
+}
+
+function showStream(id, isShown) {
+  setAttribute(part(id), "hidden", !isShown);
+  setAttribute(part(`to-${id}`), "aria-current", isShown && "page");
+  if (isShown) {
+    endStream[id] ??= STREAMS[id](part(id));
+  } else {
+    endStream[id]?.();
+    delete endStream[id];
+  }
 }
 
 /** One segment of the URL. An invalid escape sequence is ignored. */
@@ -93,7 +101,8 @@ function connection(manager, leader) {
 
 function askForLogin(problem) {
   setAttribute(part("login"), "hidden", false);
-  for (const id of ["overview", "events"]) setAttribute(part(id), "hidden", true);
+  setAttribute(part("overview"), "hidden", true);
+  for (const id of Object.keys(STREAMS)) showStream(id, false);
   document.body.classList.add("logged-out");
   showLogin(part("login"), problem, begin);
 }
@@ -121,6 +130,7 @@ const KEYS = {
   l: ["Service log", () => part("service").querySelector('nav a[href$="/log"]')?.click()],
   o: ["Service overview", () => part("service").querySelector("nav a")?.click()],
   e: ["Events", () => { location.hash = "#/events"; }],
+  a: ["Audit log", () => { location.hash = "#/audit"; }],
   s: ["Services", () => { location.hash = "#/"; }],
   "?": ["Show shortcuts", showKeys],
 };
