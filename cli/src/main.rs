@@ -30,6 +30,9 @@ fn main() -> ExitCode {
     if let Some(code) = agent::daemon::rootless::run_helper() {
         return code;
     }
+    if let Err(code) = wharfie_api::source_sync::sandbox::enter_if_requested() {
+        return code;
+    }
     let invocation = Invocation::parse(std::env::args_os());
     // A node handles many requests concurrently, whereas a command waits for one thing at a time.
     let mut runtime = if invocation.is_agent() {

@@ -27,6 +27,7 @@ pub mod node_claims;
 pub mod quorum;
 pub mod replacement;
 pub mod restore;
+pub mod sources;
 
 mod backups;
 mod balancers;
@@ -990,6 +991,7 @@ fn dispatch(draft: &mut Draft<'_>, command: Command) -> Result<Reply, CommandErr
             replaces,
             public_key,
         } => cluster::rotate_node_key(draft, &node, &replaces, public_key),
+        Command::Source { name, command } => sources::execute(draft, name, command),
         Command::WakeServices { stack, services } => scale::wake(draft, &stack, &services),
         Command::Rebalance { targets } => rebalance::start(draft, &targets),
         Command::UpdateCluster { update } => cluster::update_settings(draft, &update),

@@ -36,6 +36,7 @@ use wharfie_model::network::Network;
 use wharfie_model::node::{Node, NodeState};
 use wharfie_model::plugin::Plugin;
 use wharfie_model::service::{Service, ServiceSpec};
+use wharfie_model::source::Source;
 use wharfie_model::stack::StackRecord;
 use wharfie_model::task::{Task, TaskState, TaskStatus};
 use wharfie_model::task_history::TaskHistory;
@@ -83,6 +84,9 @@ pub struct State {
     /// and their ids are never reused.
     pub removed_nodes: Arc<BTreeSet<NodeId>>,
     pub stacks: Table<String, StackRecord>,
+    /// By name, which is also the name of the stack.
+    #[serde(skip_serializing_if = "Table::is_empty")]
+    pub sources: Table<String, Source>,
     pub services: Table<ServiceId, Service>,
     pub tasks: Table<TaskId, Task>,
     /// Only for services that have former tasks.
@@ -370,6 +374,8 @@ impl State {
             }
             Change::SetStack(row) => set(&mut self.stacks, row.name.clone(), row),
             Change::RemoveStack(name) => drop(self.stacks.remove(name)),
+            Change::SetSource(row) => set(&mut self.sources, row.name.clone(), row),
+            Change::RemoveSource(name) => drop(self.sources.remove(name)),
             Change::SetService(row) => self.set_service(row),
             Change::RemoveService(id) => self.remove_service(id),
             Change::SetNetwork(row) => set(&mut self.networks, row.id.clone(), row),

@@ -95,6 +95,7 @@ mod shared_storage;
 mod sick_nodes;
 mod snapshots;
 mod source_ranges;
+mod sources;
 mod spread;
 mod storage;
 mod stuck_removals;

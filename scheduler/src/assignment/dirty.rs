@@ -120,6 +120,8 @@ impl DirtyNodes {
             }
             Change::SteadySince(_)
             | Change::SetAddressCursor(..)
+            | Change::SetSource(_)
+            | Change::RemoveSource(_)
             | Change::SetDeployment(_)
             | Change::RemoveDeployment(_)
             | Change::SetAcmeAccount(_)

@@ -25,6 +25,7 @@ use wharfie_model::task::StopRequest;
 use wharfie_model::time::Timestamp;
 use wharfie_model::volume::VolumeSpec;
 
+use super::sources::SourceCommand;
 use crate::reconcile::data::survey::Survey;
 use crate::reconcile::rebalance::RebalancePlan;
 pub use wharfie_model::dependency::Dependencies;
@@ -137,6 +138,11 @@ pub enum Command {
         services: Vec<String>,
         /// As in [`DeployOptions::by`].
         by: String,
+    },
+    /// `source add`, `sync` and the others, and the leader's progress with a source.
+    Source {
+        name: String,
+        command: SourceCommand,
     },
 
     /// `docker create`, `run`: the mode of the spec is `Standalone`.
@@ -516,6 +522,9 @@ pub struct DeployOptions {
     pub grace_seconds: Option<i64>,
     /// `USER@HOST`, for the history.
     pub by: String,
+    /// The commit that the stack's Git source is deploying. The node sets it, and ignores the value in a request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub commit: Option<String>,
     /// The state that a plan was made for, as returned by [`plan::base`](crate::plan::base). The
     /// deployment is rejected if the state differs.
     pub planned_base: Option<String>,

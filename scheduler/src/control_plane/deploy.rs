@@ -33,7 +33,7 @@ use super::command::{
 };
 use super::history::HistoryEntry;
 use super::resource::{self, ContentKind};
-use super::{former_content, history, services};
+use super::{former_content, history, services, sources};
 use crate::control_plane::error::CommandError;
 use crate::control_plane::host_binding::bind_ports;
 use crate::plan;
@@ -56,7 +56,12 @@ pub(super) fn deploy(
     {
         return Err(CommandError::PlanOutdated { stack: stack.name });
     }
-    deploy_because(draft, stack, options, DeploymentCause::Up)
+    let name = stack.name.clone();
+    let reply = deploy_because(draft, stack, options, DeploymentCause::Up)?;
+    if let Some(commit) = &options.commit {
+        sources::record_deployment(draft, &name, commit)?;
+    }
+    Ok(reply)
 }
 
 /// Like [`deploy`], but records the given cause in the history.
@@ -213,6 +218,7 @@ pub(super) fn deploy_because(
     let entry = HistoryEntry {
         by: options.by.clone(),
         cause,
+        commit: options.commit.clone(),
         selected: selected.iter().cloned().collect(),
         changed: changed.clone(),
         snapshots: options.snapshots.clone(),

@@ -343,6 +343,8 @@ pub enum CommandError {
         "the copy of volume `{volume}` expired, because it was not renewed in time or the leader's clock has jumped"
     )]
     CopyExpired { volume: String },
+    #[error("source `{name}` was changed, or has moved on to another commit")]
+    SyncOvertaken { name: String },
     #[error("{kind} `{name}` is used by {}", join(.users))]
     ContentInUse {
         kind: StaticText,
@@ -572,6 +574,7 @@ impl CommandError {
             | Self::NetworkPredefined { .. }
             | Self::ContentInUse { .. }
             | Self::ContentExists { .. }
+            | Self::SyncOvertaken { .. }
             | Self::VolumeNotCopied { .. }
             | Self::NotATerminatingSignal { .. }
             | Self::NoQuorum

@@ -203,6 +203,7 @@ pub(super) fn record(
         unfinished: unfinished(before, name, &entry),
         by: entry.by,
         cause: entry.cause,
+        commit: entry.commit,
         changed: entry.changed,
         adjusted,
         removed_running,
@@ -315,6 +316,7 @@ fn is_deployed(state: &State, service: &Service) -> bool {
 pub(super) struct HistoryEntry {
     pub(super) by: String,
     pub(super) cause: DeploymentCause,
+    pub(super) commit: Option<String>,
     /// The services that the command applies to. Its outcome does not depend on other services.
     pub(super) selected: Vec<String>,
     pub(super) changed: Vec<String>,
@@ -399,6 +401,7 @@ pub(super) fn roll_back(
         pins: pins.collect(),
         scale,
         by: by.to_owned(),
+        commit: target.commit.clone().filter(|_| names.is_empty()),
         ..DeployOptions::default()
     };
     let cause = DeploymentCause::RollBack(Some(target.number));

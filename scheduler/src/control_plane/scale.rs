@@ -86,6 +86,8 @@ pub(super) fn scale(
         snapshots: BTreeMap::new(),
         by,
         cause: DeploymentCause::Up,
+        // Scaling keeps the version.
+        commit: (history::deployments(&before, stack).last()).and_then(|it| it.commit.clone()),
         selected: services::with_steps(&before, stack, names),
         changed: Vec::new(),
     };

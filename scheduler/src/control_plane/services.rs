@@ -818,6 +818,7 @@ pub(super) fn roll_back(
         snapshots: BTreeMap::new(),
         by,
         cause,
+        commit: None,
         selected: changed.clone(),
         changed,
     };

@@ -18,6 +18,7 @@ use wharfie_model::network::Network;
 use wharfie_model::node::Node;
 use wharfie_model::plugin::Plugin;
 use wharfie_model::service::Service;
+use wharfie_model::source::Source;
 use wharfie_model::stack::StackRecord;
 use wharfie_model::task::{DesiredState, StopRequest, Task, TaskStatus};
 use wharfie_model::time::Timestamp;
@@ -57,6 +58,8 @@ pub enum Change {
     RemoveNode(NodeId),
     SetStack(Arc<StackRecord>),
     RemoveStack(String),
+    SetSource(Arc<Source>),
+    RemoveSource(String),
     SetService(Arc<Service>),
     RemoveService(ServiceId),
     SetNetwork(Arc<Network>),

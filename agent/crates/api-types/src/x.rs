@@ -14,6 +14,7 @@ pub mod locked;
 pub mod node;
 pub mod overview;
 pub mod snapshot;
+pub mod source;
 pub mod stack;
 pub mod ui;
 pub mod volume;

@@ -237,6 +237,7 @@ fn command_error_status(error: &CommandError) -> StatusCode {
         | CommandError::ReplicaNotAdded { .. }
         | CommandError::CopyExpired { .. }
         | CommandError::ContentExists { .. }
+        | CommandError::SyncOvertaken { .. }
         | CommandError::ServiceExists { .. }
         | CommandError::ContainerRunning { .. }
         | CommandError::JoinsStoppedContainer { .. }

@@ -72,6 +72,7 @@ mod route;
 mod server;
 mod socket;
 mod sorted;
+pub mod source_sync;
 mod startup;
 mod stuck_removal;
 mod typed;
@@ -121,6 +122,9 @@ pub async fn serve(
         () = startup::wait_for_first_report(&context) => {}
         () = shutdown.cancelled() => {}
     }
+    // Syncs end as soon as the shutdown begins, so that it does not count as a failure of their commits.
+    let syncs = source_sync::run(context.clone());
+    tasks::spawn(shutdown.clone().run_until_cancelled_owned(syncs));
     let servers = listeners
         .into_iter()
         .map(|listener| server::run(context.clone(), listener, shutdown.clone()));

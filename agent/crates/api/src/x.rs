@@ -30,6 +30,7 @@ pub(crate) mod route;
 mod route_problems;
 mod route_requests;
 mod run;
+pub(crate) mod sources;
 mod stack_actions;
 pub(crate) mod ui_tokens;
 pub(crate) mod volumes;

@@ -30,6 +30,8 @@ pub enum ClusterError {
     },
     #[error("this host still has plugin {name}")]
     HasPlugin { name: String },
+    #[error("this host still has source {name}")]
+    HasSource { name: String },
     #[error("this host is not empty: it has {found}")]
     NotEmpty { found: String },
     #[error("cannot use the state of the backup")]
@@ -98,6 +100,9 @@ impl ClusterError {
             Self::HasPlugin { .. } => Some(
                 "Remove it with `wharfie plugin rm --force`, which keeps the data in its storage. Then install it in the cluster, and create its volumes again.".into(),
             ),
+            Self::HasSource { .. } => {
+                Some("Remove it with `wharfie source rm`, and add it to the cluster.".into())
+            }
             Self::NotEmpty { .. } => Some(
                 "A backup replaces everything: restore it on a new host, or start a node with another `--data-root`.".into(),
             ),

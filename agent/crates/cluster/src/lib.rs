@@ -481,6 +481,9 @@ fn ensure_no_workloads(state: &State) -> Result<(), ClusterError> {
         .filter(|service| service.is_standalone())
         .count();
     if stacks.is_empty() && containers == 0 {
+        if let Some(name) = state.sources.keys().next().cloned() {
+            return Err(ClusterError::HasSource { name });
+        }
         let plugin = state.plugins.keys().next().cloned();
         return plugin.map_or(Ok(()), |name| Err(ClusterError::HasPlugin { name }));
     }

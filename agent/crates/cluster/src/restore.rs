@@ -49,6 +49,7 @@ impl Membership {
         let containers = containers.filter(|service| service.is_standalone()).count();
         let counts = [
             ("stack", state.stacks.len()),
+            ("source", state.sources.len()),
             ("container", containers),
             ("volume", state.volumes.len()),
             ("plugin", state.plugins.len()),
@@ -128,6 +129,7 @@ impl Membership {
             .collect();
         let mut state = restore(backup.state, &backup.node, host, &volumes, now)?;
         revoke_tokens(&mut state);
+        pause_sources(&mut state);
         manager::write_first_snapshot(&staged.join("manager"), &backup.node, &self.key, &state)?;
         durable::replace(&staged.join("node-id"), backup.node.as_str().as_bytes())
             .map_err(failed)?;
@@ -137,6 +139,14 @@ impl Membership {
         Transition::Restored.schedule(root)?;
         self.restart.cancel();
         Ok(loss::lost(&state))
+    }
+}
+
+/// Pauses the Git sources. Newer commits may not fit the restored data, and a source may have been removed since the backup.
+fn pause_sources(state: &mut State) {
+    for source in state.sources.clone().values() {
+        let paused = scheduler::control_plane::sources::paused(source, source.generation);
+        state.sources.insert(source.name.clone(), Arc::new(paused));
     }
 }
 

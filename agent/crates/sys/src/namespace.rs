@@ -51,6 +51,34 @@ fn maps(map: &str, id: u32) -> bool {
     })
 }
 
+/// Brings up the loopback interface of the calling thread's network namespace. In a new namespace, it is down.
+#[allow(unsafe_code)]
+pub fn enable_loopback() -> io::Result<()> {
+    use std::os::fd::AsRawFd as _;
+
+    use nix::libc;
+
+    let socket = std::net::UdpSocket::bind((std::net::Ipv4Addr::UNSPECIFIED, 0))?;
+    let mut name: [libc::c_char; libc::IFNAMSIZ] = [0; libc::IFNAMSIZ];
+    name[..2].copy_from_slice(&[b'l' as libc::c_char, b'o' as libc::c_char]);
+    let request = libc::ifreq {
+        ifr_name: name,
+        ifr_ifru: libc::__c_anonymous_ifr_ifru {
+            ifru_flags: libc::IFF_UP as libc::c_short,
+        },
+    };
+    // SAFETY: the request outlives the call, which reads only its name and its flags (netdevice(7)).
+    let result = unsafe {
+        libc::ioctl(
+            socket.as_raw_fd(),
+            libc::SIOCSIFFLAGS as _,
+            &raw const request,
+        )
+    };
+    nix::errno::Errno::result(result)?;
+    Ok(())
+}
+
 /// A network namespace, kept alive by this value.
 pub struct NetworkNamespace(File);
 

@@ -246,6 +246,8 @@ impl Request<'_> {
                     self.field("node")
                 )
             }
+            (_, ["sources"]) => format!("add source {}", self.field("name")),
+            (_, ["sources", name, verb]) => format!("{verb} source {name}"),
             ("PUT", ["repository"]) => "set the backup repository".to_owned(),
             (_, ["repository"]) => "unset the backup repository".to_owned(),
             (_, ["snapshots"]) => "take snapshots".to_owned(),

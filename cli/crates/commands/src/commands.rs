@@ -58,6 +58,7 @@ mod rollout;
 mod run;
 mod scale;
 mod secret;
+mod source;
 mod start;
 mod stats;
 mod stop;
@@ -98,6 +99,7 @@ pub(crate) enum Command {
     Rollback(rollback::Args),
     Scale(scale::Args),
     Job(job::Args),
+    Source(source::Args),
     Build(build::Args),
     Pull(pull::Args),
     Push(push::Args),
@@ -179,6 +181,7 @@ impl Command {
             Self::Rollback(args) => args.run(context).await,
             Self::Scale(args) => args.run(context).await,
             Self::Job(args) => args.run(context).await,
+            Self::Source(args) => args.run(context).await,
             Self::Pull(args) => args.run(context).await,
             Self::Config(args) => args.run(context).await,
             Self::Check(args) => args.run(context),

@@ -18,6 +18,9 @@ pub struct Deployment {
     /// `USER@HOST`; empty if it is not known.
     pub by: String,
     pub cause: DeploymentCause,
+    /// The commit of a Git source that the definition comes from.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub commit: Option<String>,
     /// Services whose containers were created or replaced.
     pub changed: Vec<String>,
     /// Services that were removed, or changed without a new version: scale, domains, policies.

@@ -62,6 +62,7 @@ pub mod scope;
 pub mod service;
 pub mod sha256;
 pub mod sorted_json;
+pub mod source;
 pub mod source_ranges;
 pub mod stack;
 pub mod task;

@@ -171,6 +171,8 @@ pub struct Restored {
     pub has_new_join_tokens: bool,
     /// The names of the API tokens in the backup, which are not restored.
     pub revoked_tokens: Vec<String>,
+    /// The names of the Git sources in the backup, which are restored as paused.
+    pub paused_sources: Vec<String>,
     /// The names of the other managers in the backup, which count as lost.
     pub other_managers: Vec<String>,
     /// Volumes of global services whose data on the lost host is not in the backup. They start

@@ -86,6 +86,8 @@ pub enum EventType {
     Node,
     Secret,
     Service,
+    /// Not in Docker: a Git source.
+    Source,
     Volume,
 }
 
@@ -100,6 +102,7 @@ impl EventType {
             Self::Node => "node",
             Self::Secret => "secret",
             Self::Service => "service",
+            Self::Source => "source",
             Self::Volume => "volume",
         }
     }
@@ -108,7 +111,7 @@ impl EventType {
     pub fn scope(self) -> &'static str {
         match self {
             Self::Builder | Self::Container | Self::Image | Self::Network | Self::Volume => "local",
-            Self::Config | Self::Node | Self::Secret | Self::Service => "swarm",
+            Self::Config | Self::Node | Self::Secret | Self::Service | Self::Source => "swarm",
         }
     }
 }

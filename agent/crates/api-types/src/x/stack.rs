@@ -166,6 +166,9 @@ pub struct DeploymentSummary {
     pub at: Timestamp,
     pub by: String,
     pub cause: DeploymentCause,
+    /// The full ID of the commit, if the definition comes from a Git source.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub commit: Option<String>,
     pub changed: Vec<String>,
     pub outcome: DeploymentOutcome,
     /// One sentence for each restore of a volume after this deployment.

@@ -30,6 +30,7 @@ use wharfie_api_types::x::snapshot::{
     DataRollback, DataRollbackRequest, RepositoryView, RestoreRequest, RestoreStep, RestoredVolume,
     TakeRequest,
 };
+use wharfie_api_types::x::source::{NewSource, SourceView};
 use wharfie_api_types::x::stack::{
     Accepted, DeployRequest, DeploymentSummary, DownRequest, FormerLog, PlanAnswer, RunCreated,
     RunRequest, ServicesRequest, StackSummary,
@@ -264,6 +265,38 @@ described_endpoints! {
         Restore = PUT "/x/cluster/restore",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Deny,
             query: [listen, advertise, until], request: Archive, response: Json<Restored>;
+        /// Adds a Git source, and starts to deploy it.
+        AddSource = POST "/x/sources",
+            state: Lookup, node: Manager, token: Deny, session: Deny, peer: Deny,
+            request: Json<NewSource>, response: Empty;
+        /// Lists the Git sources, without their secrets.
+        ListSources = GET "/x/sources",
+            state: Response, node: Manager, token: Deny, session: Deny, peer: Deny,
+            request: Empty, response: Json<Vec<SourceView>>;
+        /// Describes a Git source.
+        InspectSource { name } = GET "/x/sources/{name}",
+            state: Response, node: Manager, token: Deny, session: Deny, peer: Deny,
+            request: Empty, response: Json<SourceView>;
+        /// Starts to deploy a source's current commit, even if it has been tried.
+        SyncSource { name } = POST "/x/sources/{name}/sync",
+            state: None, node: Manager, token: Deny, session: Deny, peer: Deny,
+            request: Empty, response: Empty;
+        /// Stops deploying a source's commits.
+        PauseSource { name } = POST "/x/sources/{name}/pause",
+            state: None, node: Manager, token: Deny, session: Deny, peer: Deny,
+            request: Empty, response: Empty;
+        /// Resumes a paused source.
+        ResumeSource { name } = POST "/x/sources/{name}/resume",
+            state: None, node: Manager, token: Deny, session: Deny, peer: Deny,
+            request: Empty, response: Empty;
+        /// Removes a Git source. Its stack keeps running.
+        DeleteSource { name } = DELETE "/x/sources/{name}",
+            state: None, node: Manager, token: Deny, session: Deny, peer: Deny,
+            request: Empty, response: Empty;
+        /// Receives a webhook of GitHub, GitLab or Gitea, with any payload. It must be signed with the source's secret.
+        SourceWebhook { name } = POST "/x/sources/{name}/webhook",
+            state: None, node: Manager, token: Deny, session: Public, peer: Deny,
+            request: Empty, response: Empty;
         /// Lists the nodes.
         ListNodes = GET "/x/nodes",
             state: Response, node: Manager, token: Allow, session: Deny, peer: Deny,

@@ -52,6 +52,7 @@ use crate::endpoint::SessionAccess;
 use crate::error::{Dialect, EngineError, bad_request};
 use crate::remote::ServerTls;
 use crate::response::{self, ApiResult};
+use crate::x::sources::webhook;
 use crate::x::ui_tokens::digest_of;
 
 /// A page has two or three connections.
@@ -280,6 +281,11 @@ impl Gateway {
             ("POST", SESSION_PATH) => self.log_in(client, read(body).await?).await,
             ("DELETE", SESSION_PATH) => self.log_out(),
             ("POST", TICKET_PATH) => self.ticket(&self.user_of(&parts.headers)?),
+            // A webhook. Its handler verifies the signature.
+            ("POST", _) if access == SessionAccess::Public => {
+                let payload = read_at_most(body, webhook::MAX_BYTES).await?;
+                self.pass_on(&parts, payload, None).await
+            }
             _ if access == SessionAccess::Public => self.pass_on(&parts, Bytes::new(), None).await,
             _ => {
                 let user = self.user_of(&parts.headers)?;
@@ -521,6 +527,11 @@ impl Gateway {
         if let Some(client) = parts.extensions.get::<IpAddr>() {
             request = request.header(ORIGIN_HEADER, self.origin(*client));
         }
+        for name in webhook::HEADERS {
+            if let Some(signature) = parts.headers.get(name) {
+                request = request.header(name, signature);
+            }
+        }
         // With `wharfie ui`, the socket knows the user.
         if let Some(user) = user.filter(|_| self.config.token_use != TokenUse::Once) {
             request = request.header(USER_HEADER, user);
@@ -547,7 +558,11 @@ impl Gateway {
 }
 
 async fn read(body: Incoming) -> Result<Bytes, EngineError> {
-    match timeout(BODY_TIMEOUT, body::collect(body, MAX_BODY_BYTES)).await {
+    read_at_most(body, MAX_BODY_BYTES).await
+}
+
+async fn read_at_most(body: Incoming, max_bytes: usize) -> Result<Bytes, EngineError> {
+    match timeout(BODY_TIMEOUT, body::collect(body, max_bytes)).await {
         Ok(Ok(bytes)) => Ok(bytes),
         Ok(Err(error)) => Err(bad_request(format!(
             "cannot read the request body: {error}"

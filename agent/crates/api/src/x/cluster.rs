@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use http::StatusCode;
 use scheduler::control_plane::command::{ClusterUpdate, Command, Force, NodeUpdate, Reply};
+use scheduler::control_plane::sources::SourceCommand;
 use scheduler::control_plane::{find_node, preview_rebalance};
 use scheduler::reconcile::rebalance::{self, RebalancePlan};
 use wharfie_api_types::x::cluster::{
@@ -19,7 +20,7 @@ use wharfie_model::node::Role;
 use wharfie_sys::error_chain::ErrorChain;
 use wharfie_sys::time_format;
 
-use super::{cluster_backup, ui_tokens};
+use super::{cluster_backup, sources, ui_tokens};
 use crate::Context;
 use crate::endpoint::ClusterEndpoint;
 use crate::endpoint::body::{Created, Empty, Json};
@@ -67,6 +68,14 @@ pub(crate) async fn route(
         E::Backup => cluster_backup::download(context, &request),
         E::OmittedFromBackup => cluster_backup::omitted(&context, &request),
         E::Restore => cluster_backup::restore(&context, request).await,
+        E::AddSource => sources::add(&context, request).await,
+        E::ListSources => sources::list(&context),
+        E::InspectSource { name } => sources::inspect(&context, name),
+        E::SyncSource { name } => sources::change(&context, name, SourceCommand::Sync).await,
+        E::PauseSource { name } => sources::change(&context, name, SourceCommand::Pause).await,
+        E::ResumeSource { name } => sources::change(&context, name, SourceCommand::Resume).await,
+        E::DeleteSource { name } => sources::change(&context, name, SourceCommand::Remove).await,
+        E::SourceWebhook { name } => sources::receive_webhook(&context, request, name).await,
         E::ListNodes => Ok(Json(nodes(&context))),
         E::InspectNode { node } => Ok(Json(node_view(&context, node)?)),
         E::NodeTasks { node } => Ok(Json(tasks(&context, node)?)),
@@ -346,6 +355,7 @@ impl From<ClusterError> for EngineError {
             | ClusterError::AlreadyMember { .. } => StatusCode::SERVICE_UNAVAILABLE,
             ClusterError::HasWorkloads { .. }
             | ClusterError::HasPlugin { .. }
+            | ClusterError::HasSource { .. }
             | ClusterError::NotEmpty { .. }
             | ClusterError::Peer(_) => StatusCode::CONFLICT,
             // This status lets a client repeat any request on a new connection (RFC 9110, section 15.5.20).

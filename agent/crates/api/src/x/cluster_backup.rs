@@ -308,6 +308,7 @@ fn describe(backup: &ClusterBackup) -> Restored {
             .collect(),
         has_new_join_tokens: state.cluster.is_some(),
         revoked_tokens: state.ui_access.tokens.keys().cloned().collect(),
+        paused_sources: state.sources.keys().cloned().collect(),
         other_managers: (state.nodes.values())
             .filter(|node| node.role == Role::Manager && node.id != backup.node)
             .map(|node| node.name().to_owned())

@@ -70,7 +70,15 @@ impl Prepared {
         check_name(&stack, name)?;
         let logins = login::parse(registry_auth.as_deref())?;
         let file_policies = FilePolicies::replace(&mut stack, pull, &built);
-        let options = DeployOptions { by, ..options };
+        let (by, commit) = match super::sources::deployer_and_commit(context, request)? {
+            Some((source, commit)) => (source, Some(commit)),
+            None => (by, None),
+        };
+        let options = DeployOptions {
+            by,
+            commit,
+            ..options
+        };
         let prepared = Self::new(context, stack, options, logins).await?;
         Ok(Self {
             pins,

@@ -152,6 +152,7 @@ pub(super) fn deployments(
         at: row.at,
         by: row.by.clone(),
         cause: row.cause,
+        commit: row.commit.clone(),
         changed: [row.changed.as_slice(), &row.adjusted].concat(),
         outcome: history::outcome(&state, row),
         restores: row.restores.clone(),

@@ -153,6 +153,16 @@ const EXAMPLES: &[(&str, &[Example])] = &[
         )],
     ),
     (
+        "source",
+        &[
+            (
+                "Deploy each push to the main branch as the stack shop",
+                "source add shop https://git.example.com/shop.git --ref main",
+            ),
+            ("Undo changes that were made by hand", "source sync shop"),
+        ],
+    ),
+    (
         "job",
         &[
             (

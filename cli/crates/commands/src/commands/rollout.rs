@@ -8,6 +8,7 @@ use jiff::Timestamp;
 use scheduler::status::{ServicePhase, ServiceStatus};
 use wharfie_api_types::x::stack::{Accepted, DeploymentSummary, ServicesRequest};
 use wharfie_model::deployment::{DeploymentCause, DeploymentOutcome};
+use wharfie_model::source::short_commit;
 use wharfie_output as output;
 use wharfie_output::Table;
 
@@ -165,7 +166,10 @@ fn history_table(rows: &[DeploymentSummary], now: Timestamp) -> String {
         table.row(vec![
             row.number.to_string(),
             format!("{} ago", output::age(at, now)),
-            row.by.clone(),
+            match &row.commit {
+                Some(commit) => format!("{} (commit {})", row.by, short_commit(commit)),
+                None => row.by.clone(),
+            },
             format!("{services}{cause}"),
             match &row.outcome {
                 DeploymentOutcome::Completed => "completed".to_owned(),

@@ -3,6 +3,7 @@
 //! States may be skipped, so a container that started and exited between the two gets both events.
 //! Networks and volumes are created before the containers that use them and destroyed afterward.
 
+mod sources;
 mod swarm;
 
 use std::collections::BTreeMap;
@@ -28,6 +29,7 @@ pub(super) fn diff(before: &State, after: &State) -> Vec<Event> {
     events.extend(container_events(before, after));
     added_resources(after, before, after.at, "destroy", &mut events);
     events.extend(swarm::events(before, after));
+    events.extend(sources::events(before, after));
     events
 }
 

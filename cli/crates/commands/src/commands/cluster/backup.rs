@@ -149,6 +149,12 @@ impl RestoreArgs {
             ));
         }
         note_credentials(&restored);
+        if !restored.paused_sources.is_empty() {
+            output::note(format!(
+                "warning: Git sources are paused: {}. Resume the ones that you still need with `wharfie source resume`.",
+                restored.paused_sources.join(", ")
+            ));
+        }
         if !restored.workers.is_empty() {
             output::note(
                 "Workers may have newer data: until all of them have connected, `up` is refused, and containers with data wait unless a worker was still running them. Remove a lost worker with `wharfie node rm --force NODE`.",

@@ -1,0 +1,241 @@
+//! Adds and removes Git sources, records their progress, and detects drift.
+//!
+//! The leader reads the repository and runs `up`. Its reports count only for the generation and the commit that the record
+//! names, so work that a pause, a replacement or another leader has overtaken changes nothing.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use wharfie_model::deployment::Deployment;
+use wharfie_model::source::{
+    Baseline, FinishedSync, RunningSync, Source, SourceSecrets, SourceSpec, SourceStatus,
+};
+
+use super::command::Reply;
+use super::error::CommandError;
+use super::history;
+use crate::state::{Change, Draft, State};
+
+/// The object kind used in error messages.
+const KIND: &str = "source";
+
+/// A command about one source.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SourceCommand {
+    Add {
+        spec: Box<SourceSpec>,
+        secrets: Box<SourceSecrets>,
+        replace: bool,
+    },
+    /// The stack keeps running.
+    Remove,
+    /// Also abandons a sync in progress. A rollout that has begun continues.
+    Pause,
+    Resume,
+    /// Deploys the current commit, even if it has been tried or the source is paused.
+    Sync,
+    /// A webhook: deploys the current commit if it is new.
+    Check,
+    /// The leader's progress.
+    Report {
+        generation: u64,
+        report: SyncReport,
+    },
+}
+
+/// A step that the leader has taken. `request` is the latest request that it knew before it read the repository.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SyncReport {
+    /// There is nothing to deploy.
+    Unchanged {
+        request: u64,
+    },
+    FetchFailed {
+        request: u64,
+        error: String,
+    },
+    Started {
+        commit: String,
+    },
+    Finished {
+        request: u64,
+        commit: String,
+        error: Option<String>,
+        log: String,
+    },
+}
+
+/// Returns how the stack differs from what its source last deployed, or `None` if it does not.
+pub fn drift(state: &State, source: &Source) -> Option<String> {
+    let baseline = source.status.baseline?;
+    let stack = state.stacks.get(&source.name);
+    let known: Vec<&Arc<Deployment>> = history::deployments(state, &source.name).collect();
+    let (Some(newest), true) = (known.last(), stack.is_some_and(|it| it.removal.is_none())) else {
+        return Some("the stack was removed".to_owned());
+    };
+    let deployed = known.iter().find(|it| baseline_of(it) == baseline);
+    if deployed.is_none_or(|deployed| deployed.definition != newest.definition) {
+        let (number, by) = (newest.number, &newest.by);
+        return Some(format!("changed by {by} in deployment {number}"));
+    }
+    // Stopping or removing a service adds nothing to the history.
+    newest.definition.services.keys().find_map(|name| {
+        let service = state.service_named(&source.name, name);
+        match service.filter(|service| service.removal.is_none()) {
+            None => Some(format!("service {name} was removed")),
+            Some(service) if service.stopped_slots.is_empty() => None,
+            Some(_) => Some(format!("service {name} was stopped")),
+        }
+    })
+}
+
+/// Returns the source with its polls, webhooks and unfinished work stopped.
+pub fn paused(source: &Source, generation: u64) -> Source {
+    let mut source = source.clone();
+    source.is_paused = true;
+    source.generation = generation;
+    let status = &mut source.status;
+    status.answered = status.requested;
+    if status.running.take().is_some() {
+        // The stack may no longer match the last commit, so that one must not count as tried.
+        status.last = None;
+    }
+    source
+}
+
+pub(super) fn execute(
+    draft: &mut Draft<'_>,
+    name: String,
+    command: SourceCommand,
+) -> Result<Reply, CommandError> {
+    // No two batches have the same version, so a generation is not reused even after a removal.
+    let next_generation = draft.state().version;
+    let known = draft.state().sources.get(&name).map(|it| (**it).clone());
+    let kind = KIND.into();
+    let source = match (command, known) {
+        (SourceCommand::Add { replace: false, .. }, Some(_)) => {
+            return Err(CommandError::ContentExists { kind, name });
+        }
+        (SourceCommand::Add { spec, secrets, .. }, known) => Source {
+            name,
+            spec: *spec,
+            secrets: *secrets,
+            generation: next_generation,
+            is_paused: false,
+            status: forced(known.map(|it| it.status).unwrap_or_default()),
+        },
+        (_, None) => return Err(CommandError::UnknownContent { kind, name }),
+        (SourceCommand::Remove, Some(_)) => {
+            draft.push(Change::RemoveSource(name));
+            return Ok(Reply::Done);
+        }
+        (SourceCommand::Pause, Some(source)) => paused(&source, next_generation),
+        (SourceCommand::Sync, Some(source)) => Source {
+            status: forced(source.status),
+            ..source
+        },
+        (SourceCommand::Check, Some(source)) if source.is_paused => return Ok(Reply::Done),
+        (SourceCommand::Check | SourceCommand::Resume, Some(mut source)) => {
+            source.is_paused = false;
+            source.status.requested += 1;
+            source
+        }
+        (SourceCommand::Report { generation, report }, Some(mut source)) => {
+            if generation != source.generation {
+                return Err(overtaken(&name));
+            }
+            record(draft, &mut source, report)?;
+            source
+        }
+    };
+    draft.push(Change::SetSource(Arc::new(source)));
+    Ok(Reply::Done)
+}
+
+/// Notes that a source has just deployed a commit.
+///
+/// # Errors
+///
+/// Returns [`CommandError`] if the source no longer wants that commit. A former leader must not undo its successor's work.
+pub(super) fn record_deployment(
+    draft: &mut Draft<'_>,
+    name: &str,
+    commit: &str,
+) -> Result<(), CommandError> {
+    let source = draft.state().sources.get(name);
+    let mut source = (**source.ok_or_else(|| overtaken(name))?).clone();
+    let running = source.status.running.as_mut();
+    let running = running.filter(|running| running.commit == commit);
+    running.ok_or_else(|| overtaken(name))?.is_rolling_out = true;
+    let newest = history::deployments(draft.state(), name).last();
+    source.status.baseline = newest.map(|it| baseline_of(it));
+    draft.push(Change::SetSource(Arc::new(source)));
+    Ok(())
+}
+
+fn record(draft: &Draft<'_>, source: &mut Source, report: SyncReport) -> Result<(), CommandError> {
+    let status = &mut source.status;
+    match report {
+        SyncReport::Unchanged { request } => {
+            status.fetch_error = None;
+            status.answered = status.answered.max(request);
+        }
+        SyncReport::FetchFailed { request, error } => {
+            status.fetch_error = Some(error);
+            status.answered = status.answered.max(request);
+        }
+        SyncReport::Started { commit } => {
+            status.fetch_error = None;
+            status.running = Some(RunningSync {
+                commit,
+                is_rolling_out: false,
+            });
+        }
+        SyncReport::Finished {
+            request,
+            commit,
+            error,
+            log,
+        } => {
+            if status.running.take().is_none_or(|it| it.commit != commit) {
+                return Err(overtaken(&source.name));
+            }
+            status.answered = status.answered.max(request);
+            if error.is_none() {
+                status.deployed = Some(commit.clone());
+            }
+            status.last = Some(FinishedSync {
+                commit,
+                at: draft.now,
+                request,
+                error,
+                log,
+            });
+        }
+    }
+    Ok(())
+}
+
+fn forced(mut status: SourceStatus) -> SourceStatus {
+    status.requested += 1;
+    status.forced = status.requested;
+    status
+}
+
+fn baseline_of(deployment: &Deployment) -> Baseline {
+    Baseline {
+        number: deployment.number,
+        at: deployment.at,
+    }
+}
+
+fn overtaken(name: &str) -> CommandError {
+    CommandError::SyncOvertaken {
+        name: name.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests;
