@@ -19,7 +19,7 @@ use crate::support::{Host, Ran, binary, eventually, root};
 const BY_HAND: &str = "by hand, before a release";
 
 /// Commands that change the whole machine, or take long, and what runs them.
-const RUN_ELSEWHERE: [(&str, &str); 44] = [
+const RUN_ELSEWHERE: [(&str, &str); 47] = [
     ("examples/failover/run.sh", "tests/scenarios/examples.rs"),
     ("wharfie container run -it", "tests/scenarios/container.rs"),
     ("wharfie image build -t app:1 .", "tests/scenarios/build.rs"),
@@ -27,6 +27,9 @@ const RUN_ELSEWHERE: [(&str, &str); 44] = [
         "wharfie image build -t app:1 --cache-from",
         "tests/scenarios/build_cache.rs",
     ),
+    ("wharfie source ", "tests/scenarios/sources.rs"),
+    ("wharfie -p shop roll", "tests/scenarios/sources.rs"),
+    ("openssl rand -hex 20", BY_HAND),
     ("wharfie image push", "tests/scenarios/build.rs"),
     (
         "examples/shop/run.sh",
