@@ -48,7 +48,7 @@
 #metrics-addr: 0.0.0.0:9323
 #metrics-allow: [192.0.2.0/24]
 #readiness: {address: "0.0.0.0:9324", delay: 10s}
-#webhooks: [{url: "https://hooks.example.org/wharfie"}]
+#webhooks: [{url: "https://ntfy.example.org/ops", alerts: ntfy}, {url: "https://hooks.example.org/wharfie"}]
 #ui: {address: "0.0.0.0:8443", tlscert: /etc/wharfie/ui.pem, tlskey: /etc/wharfie/ui-key.pem}
 #read-only-socket: /run/wharfie/read-only.sock
 #backup: {directory: /var/backups/wharfie, interval: 24h, keep: 7}

@@ -29,6 +29,7 @@ pub mod replacement;
 pub mod restore;
 pub mod sources;
 
+mod alerts;
 mod backups;
 mod balancers;
 mod clock;
@@ -1007,6 +1008,12 @@ fn dispatch(draft: &mut Draft<'_>, command: Command) -> Result<Reply, CommandErr
             draft.push(Change::SetCertificate(Arc::new(*certificate)));
             Ok(Reply::Done)
         }
+        Command::RecordAlert {
+            receiver,
+            key,
+            sent,
+        } => Ok(alerts::record_sent(draft, receiver, key, sent)),
+        Command::RecordScheduledBackup { failure } => Ok(alerts::record_backup(draft, failure)),
         Command::RemoveCertificate { host } => {
             draft.push(Change::RemoveCertificate(host));
             Ok(Reply::Done)

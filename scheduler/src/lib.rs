@@ -10,6 +10,7 @@
 //! | [`status`] | the status of a stack, for display |
 //! | [`plan`] | what a deployment would change |
 //! | [`drain`] | what is left on a node, and where its volumes can go |
+//! | [`alerts`] | the problems that people are told about, and when |
 //! | [`why`] | the reasons why a service is not running |
 //!
 //! This crate never reads a clock, a file, a socket or the environment, and has no random numbers: time,
@@ -37,6 +38,7 @@
 //! ```
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+pub mod alerts;
 pub mod assignment;
 pub mod backups;
 pub mod control_plane;

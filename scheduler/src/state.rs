@@ -25,6 +25,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
+use wharfie_model::alert::AlertRecords;
 use wharfie_model::backup::Repository;
 use wharfie_model::cluster::Cluster;
 use wharfie_model::content::StoredContent;
@@ -104,6 +105,8 @@ pub struct State {
     pub configs: Table<String, StoredContent>,
     /// By [`Deployment::key`].
     pub deployments: Table<String, Deployment>,
+    #[serde(skip_serializing_if = "AlertRecords::is_empty")]
+    pub alerts: Arc<AlertRecords>,
     /// HTTP ingress certificates from authorities, by domain.
     pub certificates: Table<String, HostCertificate>,
     /// By URL of the authority's directory.
@@ -399,6 +402,7 @@ impl State {
                 set(&mut self.deployments, key, row);
             }
             Change::RemoveDeployment(key) => drop(self.deployments.remove(key)),
+            Change::SetAlerts(row) => self.alerts = row.clone(),
             Change::SetCertificate(row) => set(&mut self.certificates, row.host.clone(), row),
             Change::RemoveCertificate(host) => drop(self.certificates.remove(host)),
             Change::SetAcmeAccount(row) => {

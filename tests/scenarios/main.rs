@@ -7,6 +7,7 @@ mod support;
 
 mod access;
 mod address;
+mod alerts;
 mod attached;
 mod attributes;
 mod audit;

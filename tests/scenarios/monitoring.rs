@@ -47,7 +47,7 @@ volumes: {data: {}}
 ";
 
 /// Responds to webhooks, and forwards them as strings.
-fn receive(listener: TcpListener) -> Receiver<String> {
+pub(crate) fn receive(listener: TcpListener) -> Receiver<String> {
     let (request_tx, request_rx) = channel();
     thread::spawn(move || {
         for stream in listener.incoming().flatten() {

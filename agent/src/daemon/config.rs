@@ -76,6 +76,10 @@ impl DaemonConfig {
         NodeDescription {
             address_pools: self.address_pools.clone(),
             ui_url: ui_url.unwrap_or_default(),
+            alert_receivers: (self.webhooks.iter())
+                .filter_map(Webhook::receiver_id)
+                .collect(),
+            has_backup_schedule: self.backup.is_some(),
             has_dns_provider: self.acme.dns.is_some(),
             ..detected
         }

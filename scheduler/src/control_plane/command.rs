@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
+use wharfie_model::alert::{BackupFailure, SentAlert};
 use wharfie_model::backup::{BackupStep, LocalSnapshot, Repository, SnapshotMark};
 use wharfie_model::cluster::{CertificateAuthority, Cluster, Secret};
 use wharfie_model::content::ContentSpec;
@@ -373,6 +374,16 @@ pub enum Command {
     },
     RemoveCertificate {
         host: String,
+    },
+    /// Records that a receiver has accepted an alert, or with `None` its resolution.
+    RecordAlert {
+        receiver: String,
+        key: String,
+        sent: Option<SentAlert>,
+    },
+    /// Records the outcome of a backup that the `backup` setting has scheduled.
+    RecordScheduledBackup {
+        failure: Option<BackupFailure>,
     },
     SetAcmeAccount {
         account: AcmeAccount,

@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use wharfie_model::alert::AlertRecords;
 use wharfie_model::backup::Repository;
 use wharfie_model::cluster::Cluster;
 use wharfie_model::content::StoredContent;
@@ -78,6 +79,7 @@ pub enum Change {
     SetDeployment(Arc<Deployment>),
     /// By [`Deployment::key`].
     RemoveDeployment(String),
+    SetAlerts(Arc<AlertRecords>),
     SetCertificate(Arc<HostCertificate>),
     /// Removes a certificate, by domain.
     RemoveCertificate(String),

@@ -1,5 +1,6 @@
 //! The bodies of the `/x/` endpoints, which cover what Docker lacks: stacks, clusters and watches.
 
+pub mod alert;
 pub mod audit;
 pub mod build;
 pub mod cluster;

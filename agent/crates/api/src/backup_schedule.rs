@@ -14,11 +14,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use scheduler::control_plane::Command;
 use tokio::sync::oneshot;
 use tokio_util::io::SyncIoBridge;
 use tracing::{info, warn};
 use wharfie_backup::{read_passphrase, store_file};
 use wharfie_compose::settings::BackupSettings;
+use wharfie_model::alert::BackupFailure;
 use wharfie_model::time::Timestamp;
 use wharfie_sys::clock::wall_time;
 use wharfie_sys::tasks;
@@ -53,6 +55,7 @@ pub async fn run(context: Arc<Context>, settings: BackupSettings) {
         let made = match is_due {
             Ok(false) => {
                 failures = 0;
+                record(&context, None).await;
                 continue;
             }
             Ok(true) => make(&context, &settings, now).await,
@@ -63,6 +66,7 @@ pub async fn run(context: Arc<Context>, settings: BackupSettings) {
         } else {
             failures.saturating_add(1)
         };
+        record(&context, made.as_ref().err()).await;
         let directory = directory.display();
         match made {
             Ok(name) => info!(%directory, name, "backed up the cluster"),
@@ -70,6 +74,21 @@ pub async fn run(context: Arc<Context>, settings: BackupSettings) {
                 warn!(%directory, reason, "cannot back up the cluster; retrying");
             }
         }
+    }
+}
+
+/// Stores the outcome in the state if it has changed, so that a failure becomes an alert.
+async fn record(context: &Context, reason: Option<&String>) {
+    let failure = reason.map(|reason| BackupFailure {
+        node: context.node.clone(),
+        reason: reason.clone(),
+    });
+    if context.state().alerts.backup_failure == failure {
+        return;
+    }
+    let command = Command::RecordScheduledBackup { failure };
+    if let Err(error) = context.command(command).await {
+        warn!(%error, "cannot record the outcome of the backup");
     }
 }
 

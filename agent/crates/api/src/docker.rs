@@ -3,7 +3,6 @@
 //! | module | endpoints |
 //! |---|---|
 //! | [`system`], [`events`], [`usage`] | ping, version, info; the event stream; disk usage |
-//! | [`webhooks`] | none: sends events to other servers |
 //! | [`containers`], [`lifecycle`] | list, inspect, create; start, stop, kill, rename, remove |
 //! | [`data_checks`] | none: rejects containers that would start without their data |
 //! | [`redefine`] | update; connecting containers to networks |
@@ -59,7 +58,6 @@ mod terminal;
 pub(super) mod usage;
 pub(super) mod volumes;
 pub(super) mod wait;
-pub(super) mod webhooks;
 
 /// The newest supported API version, advertised in every response.
 pub(super) const API_VERSION: &str = "1.55";

@@ -80,13 +80,13 @@ pub mod ui;
 mod upload;
 mod version;
 mod volume_plugins;
+mod webhooks;
 mod x;
 
 pub use buildkit::new_buildkit;
 pub use context::Context;
 pub use docker::event_history::Events;
 use docker::event_history::Versions;
-use docker::webhooks;
 pub use error::EngineError;
 pub use listen::{ListenError, listen, socket_group};
 use remote::RemoteListener;

@@ -3,6 +3,7 @@
 //!
 //! The endpoints are declared in [`endpoint`](crate::endpoint), and their bodies are in [`wharfie_api_types::x`].
 
+mod alerts;
 mod audit;
 pub(crate) mod backups;
 pub(crate) mod build;

@@ -152,6 +152,8 @@ pub fn detect(
         address_pools: Vec::new(),
         ca: String::new(),
         ui_url: String::new(),
+        alert_receivers: BTreeSet::new(),
+        has_backup_schedule: false,
         has_dns_provider: false,
         wireguard_key: String::new(),
         supports_failover: true,

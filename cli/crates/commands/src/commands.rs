@@ -9,6 +9,7 @@ pub(crate) use crate::error::CommandResult;
 use crate::project::Context;
 
 pub(crate) mod agent;
+mod alert;
 mod attach;
 mod audit;
 mod build;
@@ -117,6 +118,7 @@ pub(crate) enum Command {
     Watch(watch::Args),
     Wait(wait::Args),
     Why(why::Args),
+    Alert(alert::Args),
     Events(events::Args),
     Audit(audit::Args),
     Dashboard(dashboard::Args),
@@ -190,6 +192,7 @@ impl Command {
             Self::Port(args) => args.run(context).await,
             Self::Top(args) => args.run(context).await,
             Self::Wait(args) => args.run(context).await,
+            Self::Alert(args) => args.run(context).await,
             Self::Why(args) => args.run(context).await,
             Self::Events(args) => args.run(context).await,
             Self::Audit(args) => args.run(context).await,

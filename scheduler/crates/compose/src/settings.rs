@@ -11,6 +11,7 @@ mod image_gc;
 mod proxies;
 mod readiness;
 mod ui;
+mod webhooks;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -40,6 +41,7 @@ use crate::diagnostic::{LoadError, Problems};
 pub use self::image_gc::ImageGcSettings;
 pub use self::readiness::ReadinessSettings;
 pub use self::ui::{UiSettings, UiTls};
+pub use self::webhooks::{AlertFormat, Subscription, Webhook};
 
 /// The settings specified in the file; the node uses defaults for the rest.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -112,29 +114,6 @@ pub struct MetricsSettings {
     /// The client networks that may read metrics. If empty, anyone who can reach the address may.
     pub allow: Vec<IpNet>,
 }
-
-/// A URL that receives events.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Webhook {
-    pub url: String,
-    /// Filters as in `docker events --filter`: the values for each key.
-    pub filters: BTreeMap<String, Vec<String>>,
-    /// The file with the secret that signs each request.
-    pub secret_file: Option<PathBuf>,
-}
-
-/// The keys of [`Webhook::filters`].
-const EVENT_FILTERS: [&str; 9] = [
-    "container",
-    "event",
-    "image",
-    "label",
-    "network",
-    "node",
-    "service",
-    "type",
-    "volume",
-];
 
 /// Settings for periodic cluster backups.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -346,17 +325,7 @@ static SETTINGS: &[Attribute] = &[
     supported("trusted-proxies", &ONE_OR_MORE),
     supported("ui", &ui::UI),
     supported("userns-remap", &Schema::Text),
-    supported(
-        "webhooks",
-        &Schema::List {
-            item: &Schema::Object(&[
-                supported("filters", &ONE_OR_MORE),
-                supported("secret-file", &Schema::Path),
-                supported("url", &Schema::Text),
-            ]),
-            merge: ListMerge::Append,
-        },
-    ),
+    supported("webhooks", &webhooks::WEBHOOKS),
 ];
 
 /// Reads the settings, and returns them along with warnings about settings that have no effect.
@@ -691,50 +660,6 @@ impl Reader<'_> {
         networks
     }
 
-    fn webhooks(&mut self, file: &Node) -> Vec<Webhook> {
-        let items = file.get("webhooks").map(Node::items);
-        let mut webhooks = Vec::new();
-        for item in items.unwrap_or_default() {
-            let url = item.get_str("url").unwrap_or_default();
-            if !is_http_url(url) {
-                let title = format!("the `url` of a webhook must be a URL, not `{url}`");
-                let help = "write `https://HOST/PATH`";
-                let at = item.get("url").map_or(item.span, |url| url.span);
-                self.problems.error(at, title).set_help(help);
-                continue;
-            }
-            webhooks.push(Webhook {
-                url: url.to_owned(),
-                filters: self.event_filters(item),
-                secret_file: item.get_str("secret-file").map(PathBuf::from),
-            });
-        }
-        webhooks
-    }
-
-    fn event_filters(&mut self, webhook: &Node) -> BTreeMap<String, Vec<String>> {
-        let items = webhook.get("filters").map(Node::items);
-        let mut filters: BTreeMap<String, Vec<String>> = BTreeMap::new();
-        for item in items.unwrap_or_default() {
-            let text = item.as_str().unwrap_or_default();
-            match text.split_once('=') {
-                Some((key, value)) if EVENT_FILTERS.contains(&key) && !value.is_empty() => {
-                    let values = filters.entry(key.to_owned()).or_default();
-                    values.push(value.to_owned());
-                }
-                _ => {
-                    let title = format!("`{text}` is not a valid event filter");
-                    let help = format!(
-                        "write `KEY=VALUE` as for `docker events --filter`, with one of the keys {}",
-                        EVENT_FILTERS.join(", ")
-                    );
-                    self.problems.error(item.span, title).set_help(help);
-                }
-            }
-        }
-        filters
-    }
-
     fn logging(&mut self, file: &Node) -> Logging {
         let requested = file.get_str("log-driver").map(str::to_owned);
         let driver = match requested.as_deref() {
@@ -1013,8 +938,6 @@ mod tests {
         let file = "webhooks: [{url: 'https://x.example/a?b=c', filters: [type=node, event=die, event=oom], secret-file: key}]";
         let webhook = &read_settings(file).0.webhooks[0];
         assert_eq!(webhook.url, "https://x.example/a?b=c");
-        assert_eq!(webhook.filters["event"], ["die", "oom"]);
-        assert_eq!(webhook.filters["type"], ["node"]);
         assert_eq!(webhook.secret_file, Some("/etc/wharfie/key".into()));
         check_errors(
             "metrics-addr: here\nmetrics-allow: [there]\nwebhooks: [{}, {url: 'http://x', filters: [kind=die, event]}]",

@@ -18,6 +18,7 @@
 //! ```
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+pub mod alert;
 pub mod assignment;
 pub mod autoscale;
 pub mod autoscale_check;

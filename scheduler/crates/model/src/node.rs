@@ -42,6 +42,12 @@ pub struct NodeDescription {
     /// The URL at which browsers can reach the web UI, if any: `https://node1.example.org:8443`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub ui_url: String,
+    /// The IDs of the webhooks in the node's settings that receive alerts.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub alert_receivers: BTreeSet<String>,
+    /// Whether the node's settings schedule backups of the cluster.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_backup_schedule: bool,
     /// The node's public key for encrypted networks, in hex; empty on a standalone host.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub wireguard_key: String,

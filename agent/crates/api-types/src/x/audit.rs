@@ -93,7 +93,7 @@ impl Attempt {
         self.status = Some(status);
         self.result = match status {
             ..200 => AuditResult::Started,
-            200..400 => AuditResult::Succeeded,
+            200..=399 => AuditResult::Succeeded,
             401 | 403 => AuditResult::Refused,
             _ => AuditResult::Failed,
         };

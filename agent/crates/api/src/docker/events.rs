@@ -175,7 +175,7 @@ async fn send(
 }
 
 /// Returns whether the event matches the `docker events` filters.
-pub(super) fn matches(filters: &Filters, event: &Event) -> bool {
+pub(crate) fn matches(filters: &Filters, event: &Event) -> bool {
     let name = event
         .attributes
         .get("name")
@@ -209,7 +209,7 @@ pub(super) fn matches(filters: &Filters, event: &Event) -> bool {
 }
 
 /// Converts an event to JSON, including legacy fields that Docker dropped but clients still read.
-pub(super) fn describe(event: &Event) -> EventMessage {
+pub(crate) fn describe(event: &Event) -> EventMessage {
     let nanos = event.at.as_nanos();
     let has_old_fields = matches!(event.kind, EventType::Container | EventType::Image);
     let image = event.attributes.get("image");

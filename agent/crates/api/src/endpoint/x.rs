@@ -9,6 +9,7 @@ use scheduler::reconcile::rebalance::{MoveStatus, RebalancePlan};
 use scheduler::status::{PullStatus, StackStatus};
 use scheduler::why::Why;
 use wharfie_api_types::docker::plugin::PluginStatus;
+use wharfie_api_types::x::alert::AlertTest;
 use wharfie_api_types::x::audit::AuditEntry;
 use wharfie_api_types::x::build::{BuildEvent, ContextListing, MissingFiles};
 use wharfie_api_types::x::cluster::{
@@ -38,6 +39,7 @@ use wharfie_api_types::x::stack::{
 use wharfie_api_types::x::ui::{CreatedUiToken, NewUiToken, UiTokenView};
 use wharfie_api_types::x::volume::{AdoptRequest, DiscardRequest, MoveRequest};
 use wharfie_build_input::BuildRequest;
+use wharfie_model::alert::Alert;
 use wharfie_model::backup::{RepositoryAccess, Snapshot};
 use wharfie_model::cluster::Secret;
 use wharfie_model::id::ContainerId;
@@ -297,6 +299,14 @@ described_endpoints! {
         SourceWebhook { name } = POST "/x/sources/{name}/webhook",
             state: None, node: Manager, token: Deny, session: Public, peer: Deny,
             request: Empty, response: Empty;
+        /// Lists the problems that the cluster has now.
+        ListAlerts = GET "/x/alerts",
+            state: Response, node: Manager, token: Deny, session: Deny, peer: Deny,
+            request: Empty, response: Json<Vec<Alert>>;
+        /// Sends a test message to each webhook for alerts in this manager's settings.
+        TestAlerts = POST "/x/alerts/test",
+            state: None, node: Manager, token: Deny, session: Deny, peer: Deny,
+            request: Empty, response: Json<Vec<AlertTest>>;
         /// Lists the nodes.
         ListNodes = GET "/x/nodes",
             state: Response, node: Manager, token: Allow, session: Deny, peer: Deny,

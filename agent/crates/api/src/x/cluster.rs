@@ -20,7 +20,7 @@ use wharfie_model::node::Role;
 use wharfie_sys::error_chain::ErrorChain;
 use wharfie_sys::time_format;
 
-use super::{cluster_backup, sources, ui_tokens};
+use super::{alerts, cluster_backup, sources, ui_tokens};
 use crate::Context;
 use crate::endpoint::ClusterEndpoint;
 use crate::endpoint::body::{Created, Empty, Json};
@@ -76,6 +76,8 @@ pub(crate) async fn route(
         E::ResumeSource { name } => sources::change(&context, name, SourceCommand::Resume).await,
         E::DeleteSource { name } => sources::change(&context, name, SourceCommand::Remove).await,
         E::SourceWebhook { name } => sources::receive_webhook(&context, request, name).await,
+        E::ListAlerts => Ok(alerts::list(&context)),
+        E::TestAlerts => alerts::test(&context).await,
         E::ListNodes => Ok(Json(nodes(&context))),
         E::InspectNode { node } => Ok(Json(node_view(&context, node)?)),
         E::NodeTasks { node } => Ok(Json(tasks(&context, node)?)),

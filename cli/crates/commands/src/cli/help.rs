@@ -28,6 +28,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
         "Troubleshooting Commands",
         &[
             "why",
+            "alert",
             "events",
             "audit",
             "top",

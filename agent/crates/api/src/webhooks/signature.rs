@@ -43,7 +43,12 @@ impl SigningKey {
 pub(super) fn event_id(event: &Event) -> String {
     let nanos = event.at.as_nanos();
     let (kind, action, actor) = (event.kind.as_str(), &event.action, &event.actor);
-    let hash: [u8; 32] = Sha256::digest(format!("{kind} {action} {actor} {nanos}").as_bytes());
+    message_id(&format!("{kind} {action} {actor} {nanos}"))
+}
+
+/// Returns the `webhook-id` of the message that this text identifies.
+pub(super) fn message_id(text: &str) -> String {
+    let hash: [u8; 32] = Sha256::digest(text.as_bytes());
     format!("evt_{}", hex::encode(&hash[..16]))
 }
 

@@ -1,0 +1,61 @@
+//! Alerts for failed updates: one for each stack, until a later deployment has completed.
+
+use std::collections::BTreeMap;
+
+use wharfie_model::alert::Alert;
+use wharfie_model::deployment::{Deployment, DeploymentOutcome};
+use wharfie_model::rollout::{PAUSED_BY_USER, RolloutPhase};
+
+use super::alert;
+use crate::control_plane::history;
+use crate::state::State;
+
+pub(super) fn failed(state: &State) -> Vec<Alert> {
+    let mut stacks: BTreeMap<&str, Vec<&Deployment>> = BTreeMap::new();
+    for deployment in state.deployments.values() {
+        let deployments = stacks.entry(&deployment.stack).or_default();
+        deployments.push(deployment);
+    }
+    (stacks.into_iter())
+        .filter(|(stack, _)| state.has_stack_services(stack))
+        .filter_map(|(stack, deployments)| {
+            last_failure(state, &deployments).or_else(|| still_paused(state, stack))
+        })
+        .collect()
+}
+
+/// Returns the failure of the last deployment that has a result. One in progress resolves nothing.
+fn last_failure(state: &State, deployments: &[&Deployment]) -> Option<Alert> {
+    for deployment in deployments.iter().rev() {
+        match history::outcome(state, deployment) {
+            DeploymentOutcome::Completed => return None,
+            DeploymentOutcome::InProgress | DeploymentOutcome::Superseded => {}
+            DeploymentOutcome::Failed(reason) if reason.ends_with(PAUSED_BY_USER) => {}
+            DeploymentOutcome::Failed(reason) => {
+                return Some(Alert {
+                    occurred_at: Some(deployment.at),
+                    ..failure(&deployment.stack, &reason)
+                });
+            }
+        }
+    }
+    None
+}
+
+/// A deployment of other services completes, but does not repair the service that has failed.
+fn still_paused(state: &State, stack: &str) -> Option<Alert> {
+    let service = state.stack_services(stack).find(|service| {
+        let rollout = &service.rollout;
+        matches!(
+            rollout.phase,
+            RolloutPhase::Paused | RolloutPhase::RollbackPaused
+        ) && rollout.reason != PAUSED_BY_USER
+    })?;
+    let reason = format!("{}: {}", service.spec.name, service.rollout.reason);
+    Some(failure(stack, &reason))
+}
+
+fn failure(stack: &str, reason: &str) -> Alert {
+    let title = format!("The update of stack {stack} failed");
+    alert(format!("update/{stack}"), title, reason)
+}

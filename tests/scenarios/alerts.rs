@@ -1,0 +1,166 @@
+//! People are told about a problem once, and again when it is over.
+
+use std::fs;
+use std::sync::mpsc::Receiver;
+
+use crate::monitoring::receive;
+use crate::support::cluster::{Cluster, secs};
+use crate::support::{Host, PATIENCE, eventually};
+
+const WEB: &str = "
+services:
+  web:
+    image: busybox:1.35
+    init: true
+    command: COMMAND
+    deploy: {update_config: {monitor: 1s, failure_action: rollback}}
+";
+
+fn configure(host: &mut Host, settings: &str) {
+    let file = host.path("agent.yaml");
+    fs::write(&file, settings).unwrap();
+    host.options = vec![format!("--config-file={}", file.display())];
+}
+
+/// Checks the next request of a webhook with `alerts: json`, so that a duplicate fails the test.
+#[track_caller]
+fn next_is(requests: &Receiver<String>, status: &str, title: &str) {
+    let request = requests.recv_timeout(PATIENCE).expect(title);
+    let (_, body) = request.split_once("\r\n\r\n").unwrap();
+    let message: serde_json::Value = serde_json::from_str(body).unwrap();
+    assert_eq!(message["status"], status, "{body}");
+    assert!(
+        message["title"].as_str().unwrap().starts_with(title),
+        "expected {title}: {body}"
+    );
+}
+
+#[test]
+fn a_failed_update_is_sent_once_across_a_restart_and_again_when_it_is_over() {
+    let mut host = Host::bare();
+    let settings = "webhooks: [{url: 'http://127.0.0.1:8099/', alerts: json, delay: 1s}]";
+    configure(&mut host, settings);
+    host.start_agent();
+    host.import("busybox", "busybox:1.35", &["--change", r#"CMD ["sh"]"#]);
+    let up = |host: &Host, command| host.compose("app", &WEB.replace("COMMAND", command), "up -d");
+    up(&host, "sleep 1000").succeeds();
+    up(&host, "/missing").fails_with(1);
+    let title = "The update of stack app failed";
+    host.wharfie("alert ls").succeeds().says(title);
+
+    // A receiver that starts late is still told.
+    eventually("the first attempt fails", || {
+        let log = host.agent_log();
+        (log.contains("cannot send an alert").then_some(())).ok_or(log)
+    });
+    let requests = receive(host.tcp_listener("127.0.0.1:8099"));
+    next_is(&requests, "firing", title);
+    assert!(requests.recv_timeout(secs(2)).is_err());
+    host.kill_agent();
+    host.start_agent();
+    assert!(requests.recv_timeout(secs(3)).is_err());
+    up(&host, "sleep 2000").succeeds();
+    next_is(&requests, "resolved", title);
+    host.wharfie("alert ls").succeeds().never_says(title);
+    host.wharfie("-p app down -t0").succeeds();
+}
+
+#[test]
+fn a_new_leader_continues_the_alerts_of_the_old_one() {
+    let mut cluster = Cluster::hosts(4);
+    let requests = receive(cluster.switch().tcp_listener("10.77.0.254:8099"));
+    let settings = "webhooks: [{url: 'http://10.77.0.254:8099/', alerts: json, delay: 1s}]";
+    for index in 0..4 {
+        configure(cluster.host_mut(index), settings);
+        cluster.start(index);
+    }
+    cluster.found(3);
+    cluster.kill(3);
+    next_is(&requests, "firing", "Node node3 is down");
+    assert!(requests.recv_timeout(secs(2)).is_err());
+
+    let leader = cluster.leader().unwrap();
+    cluster.kill(leader);
+    next_is(&requests, "firing", &format!("Node node{leader} is down"));
+    cluster.start(3);
+    next_is(&requests, "resolved", "Node node3 is down");
+}
+
+#[test]
+fn a_test_message_reaches_each_receiver_in_its_format() {
+    let mut host = Host::bare();
+    let requests = receive(host.tcp_listener("127.0.0.1:8099"));
+    let settings = "
+webhooks:
+  - {url: 'http://:tk_1@127.0.0.1:8099/topic', alerts: ntfy}
+  - {url: 'http://127.0.0.1:8099/slack', alerts: slack}
+  - {url: 'http://127.0.0.1:8099/discord', alerts: discord}
+  - {url: 'http://127.0.0.1:9/hunter2', alerts: json}
+";
+    configure(&mut host, settings);
+    host.start_agent();
+    host.wharfie("--dry-run alert test").succeeds();
+    let ran = host.wharfie("alert test").fails_with(1);
+    ran.says("did not reach 1 webhook").never_says("hunter2");
+    let next = |_| requests.recv_timeout(PATIENCE).unwrap();
+    let all = [(); 3].map(next).join("\n");
+    for expected in [
+        "POST /topic?title=This+is+a+test&priority=high&tags=warning ",
+        "authorization: Basic OnRrXzE=",
+        r#"{"text":":warning: *This is a test*"#,
+        "POST /discord?wait=true ",
+        r#"{"content":":warning: **This is a test**"#,
+    ] {
+        assert!(all.contains(expected), "{expected} is missing:\n{all}");
+    }
+    assert!(requests.try_recv().is_err());
+}
+
+#[test]
+fn a_full_disk_a_failed_backup_and_an_expiring_certificate_are_sent() {
+    let mut host = Host::bare();
+    let requests = receive(host.tcp_listener("127.0.0.1:8099"));
+    let (data, backups) = (host.path("data"), host.path("backups"));
+    let (data, backups) = (data.display(), backups.display());
+    let disk = format!("mkdir -p {data} && mount -t tmpfs -o size=24m none {data}");
+    host.shell(&disk).succeeds();
+    host.shell(&format!("touch {backups}")).succeeds();
+    let settings = format!(
+        "webhooks: [{{url: 'http://127.0.0.1:8099/', alerts: json, delay: 0s}}]\n\
+         backup: {{directory: {backups}, interval: 10s}}"
+    );
+    configure(&mut host, &settings);
+    host.start_agent();
+    next_is(&requests, "firing", "The scheduled backup on");
+    host.shell(&format!("rm {backups} && mkdir {backups}"))
+        .succeeds();
+
+    host.import("busybox", "busybox:1.35", &["--change", r#"CMD ["sh"]"#]);
+    let file = host.project("app", EXPIRED);
+    let folder = file.parent().unwrap().display();
+    host.shell(&format!(
+        "cd {folder} && openssl req -new -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key.pem \
+         -subj /CN=app.example.com | openssl x509 -req -key key.pem -days 0 -out cert.pem"
+    ))
+    .succeeds();
+    next_is(&requests, "resolved", "The scheduled backup on");
+    host.compose("app", EXPIRED, "up -d").succeeds();
+    next_is(&requests, "firing", "The certificate of app.example.com");
+    host.wharfie("-p app down -t0").succeeds();
+    next_is(&requests, "resolved", "The certificate of app.example.com");
+
+    host.shell(&format!("cat /dev/zero >{data}/filler"));
+    next_is(&requests, "firing", "Node ");
+    host.shell(&format!("rm {data}/filler")).succeeds();
+    next_is(&requests, "resolved", "Node ");
+}
+
+const EXPIRED: &str = "
+services:
+  web:
+    image: busybox:1.35
+    command: httpd -f
+    x-wharfie:
+      ingress: [{host: app.example.com, port: 80, tls: {certificate: cert, key: key}}]
+secrets: {cert: {file: cert.pem}, key: {file: key.pem}}
+";
