@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use wharfie_model::container::{Mount, MountSource, PublishedPort};
-use wharfie_model::http_route::{HttpRoute, RouteTls};
+use wharfie_model::http_route::HttpRoute;
 use wharfie_model::service::Service;
 use wharfie_model::time::Timestamp;
 
@@ -40,7 +40,7 @@ impl ServiceDetails {
             .filter(|(name, _)| is_mounted(name));
         let ports = spec.container.ports.iter();
         Self {
-            urls: spec.routes.iter().map(url).collect(),
+            urls: spec.routes.iter().map(HttpRoute::url).collect(),
             ports: ports.map(PublishedPort::key).collect(),
             mounts: spec.container.mounts.iter().map(mount).collect(),
             backups: volumes
@@ -48,17 +48,6 @@ impl ServiceDetails {
                 .collect(),
         }
     }
-}
-
-fn url(route: &HttpRoute) -> String {
-    let scheme = match route.tls {
-        RouteTls::Off if route.rules.passthrough => "https",
-        RouteTls::Off => "http",
-        RouteTls::Acme | RouteTls::AcmeDns | RouteTls::Internal | RouteTls::Secrets { .. } => {
-            "https"
-        }
-    };
-    format!("{scheme}://{}{}", route.host, route.path)
 }
 
 fn mount(mount: &Mount) -> String {

@@ -116,6 +116,13 @@ impl fmt::Display for HttpRoute {
 }
 
 impl HttpRoute {
+    /// Returns the URL at which clients reach the route.
+    pub fn url(&self) -> String {
+        let is_plain = matches!(self.tls, RouteTls::Off) && !self.rules.passthrough;
+        let scheme = if is_plain { "http" } else { "https" };
+        format!("{scheme}://{}{}", self.host, self.path)
+    }
+
     /// Returns the secrets that the route needs, by final name.
     pub fn secrets(&self) -> impl Iterator<Item = &String> {
         let names = match &self.tls {

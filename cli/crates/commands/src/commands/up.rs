@@ -37,6 +37,7 @@ use crate::project::{Context, ServiceSelection, dependencies, no_such_service};
 
 mod attached;
 mod changed_volumes;
+mod urls;
 
 /// Create and start containers
 #[derive(Debug, Default, clap::Args)]
@@ -544,16 +545,23 @@ impl Args {
         status_diff
     }
 
+    /// Returns whether the command is `scale`, or an `up` that does the same.
+    fn is_scale(&self) -> bool {
+        self.no_recreate
+            && !self.wait
+            && !self.services.is_empty()
+            && self.services.iter().all(|name| self.is_scaled(name))
+    }
+
+    fn is_scaled(&self, service: &str) -> bool {
+        self.scale.iter().any(|(scaled, _)| scaled == service)
+    }
+
     /// Returns the migrations that the command does not retry: all for `create`, and those that it
     /// does not name for `scale`.
     fn unretried_migrations(&self, deployment: &Deployment) -> BTreeSet<String> {
-        let is_scaled = |name: &String| self.scale.iter().any(|(scaled, _)| scaled == name);
-        let is_scale = self.no_recreate
-            && !self.wait
-            && !self.services.is_empty()
-            && self.services.iter().all(is_scaled);
         (deployment.dependencies_to_complete.iter())
-            .filter(|name| self.no_start || is_scale && !is_scaled(name))
+            .filter(|name| self.no_start || self.is_scale() && !self.is_scaled(name))
             .cloned()
             .collect()
     }
@@ -635,7 +643,11 @@ impl Args {
                 output::note(format!("warning: {warning}"));
             }
         }
-        deploy::finish(&deployment.client, &convergence, &status).await
+        let code = deploy::finish(&deployment.client, &convergence, &status).await?;
+        if !self.no_start && !self.is_scale() {
+            urls::print(context, &deployment.stack, &deployment.scope);
+        }
+        Ok(code)
     }
 }
 

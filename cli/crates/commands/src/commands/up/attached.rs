@@ -21,7 +21,7 @@ use wharfie_model::task::{DesiredState, TaskState};
 use wharfie_output as output;
 use wharfie_syntax::diagnostic::Color;
 
-use super::{Args, Deployment, PreparedDeployment};
+use super::{Args, Deployment, PreparedDeployment, urls};
 use crate::commands::CommandResult;
 use crate::converge;
 use crate::converge::{Convergence, Goal, stack_path};
@@ -82,6 +82,8 @@ pub(super) async fn run(args: &Args, context: &Context) -> CommandResult {
     };
     if status.is_some() {
         deploy::print_new_warnings(&session.deployment.before, &session.status);
+        let deployment = &session.deployment;
+        urls::print(context, &deployment.stack, &deployment.scope);
         session.print_attached();
     } else {
         // The interrupt arrived before all containers existed, so stop the existing ones.
