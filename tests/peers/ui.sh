@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
-# The web UI in a real browser: it shows a change within a second, even after its node has restarted, and fails over to
-# another manager. Then it takes the screenshots for the documentation, with the data of a fictional shop.
+# The web UI in a real browser: it shows a change within a second, even after its node has restarted, and its dialogs do
+# what they show. tests/scenarios/browser.rs tries it on a cluster.
 #
-#   tests/peers/ui.sh             needs root, chromium, curl, python3, busybox-static, iproute2
+#   tests/peers/ui.sh             needs root, chromium, python3, busybox-static, iproute2
 #
 # The host is a network namespace of this script; nothing is left behind.
 set -eu
 cd "$(dirname "$0")/../.."
 
-for program in "${CHROMIUM:-chromium}" curl python3 busybox ip unshare; do
+for program in "${CHROMIUM:-chromium}" python3 busybox ip unshare; do
     command -v "$program" >/dev/null || { echo "skipped: $program is not installed"; exit 77; }
 done
 wharfie=${WHARFIE:-target/debug/wharfie}
@@ -134,31 +134,5 @@ with Browser() as page:
     check_details()
     check_single_containers()
 view.kill()
-
-
-def shop(port, *options):
-    server = subprocess.Popen([sys.executable, "tests/peers/support/shop.py", str(port), *options])
-    while subprocess.run(["curl", "-s", f"http://127.0.0.1:{port}/ui"], stdout=subprocess.DEVNULL).returncode:
-        time.sleep(0.1)
-    return server
-
-
-managers = [shop(8090, "shop", "http://127.0.0.1:8091"), shop(8091)]
-with Browser() as page:
-    page.open("http://127.0.0.1:8090/ui#/service/shop/web")
-    page.wait("!!document.querySelector('.actions button')")
-    # The page asks for a ticket as soon as it knows the other manager.
-    time.sleep(1)
-    managers[0].kill()
-    page.wait("location.port === '8091' && !!document.querySelector('.actions button')")
-    print("ok     without its manager, the page goes on at another one")
-
-for name, dark, route in [("ui", False, "/"), ("ui-dark", True, "/service/shop/search")]:
-    with Browser(1280, 800, dark) as page:
-        page.open(f"http://127.0.0.1:8091/ui#{route}")
-        page.wait("!!document.querySelector('td .chart') || !!document.querySelector('.graphs .chart')")
-        page.screenshot(f"docs/images/{name}.png")
-        print(f"made   docs/images/{name}.png")
-managers[1].kill()
 sys.exit(not passed)
 PYTHON

@@ -15,6 +15,7 @@ mod autoscale;
 mod backup;
 mod bad_days;
 mod borrowed_volumes;
+mod browser;
 mod build;
 mod build_cache;
 mod build_layers;

@@ -47,6 +47,12 @@ pub struct ServiceView {
     pub stack: String,
     /// Whether a user may change the replica count.
     pub is_scalable: bool,
+    /// One for each route of the HTTP ingress.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub urls: Vec<String>,
+    /// Published ports, as for `docker run -p`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ports: Vec<String>,
     #[serde(flatten)]
     pub status: ServiceStatus,
 }

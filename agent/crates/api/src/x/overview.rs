@@ -23,6 +23,8 @@ use tokio::time::{sleep, timeout};
 use wharfie_api_types::x::node::{ManagerStatus, NodeView};
 use wharfie_api_types::x::overview::{ClusterSummary, OverviewChange, ServiceView};
 use wharfie_cluster::info;
+use wharfie_model::container::PublishedPort;
+use wharfie_model::http_route::HttpRoute;
 use wharfie_model::id::NodeId;
 use wharfie_model::service::ServiceMode;
 use wharfie_sys::tasks;
@@ -59,9 +61,13 @@ impl Overview {
         let view = |(stack, name): (String, String), status: ServiceStatus| {
             let service = state.service_named(&stack, &name);
             let mode = service.map(|service| service.spec.mode);
+            let routes = service.iter().flat_map(|it| it.spec.routes.iter());
+            let ports = service.iter().flat_map(|it| it.spec.container.ports.iter());
             let view = ServiceView {
                 stack: stack.clone(),
                 is_scalable: matches!(mode, Some(ServiceMode::Replicated { .. })),
+                urls: routes.map(HttpRoute::url).collect(),
+                ports: ports.map(PublishedPort::key).collect(),
                 status,
             };
             ((stack, name), view)

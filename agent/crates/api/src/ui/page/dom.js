@@ -11,6 +11,11 @@ export function drawing(name, properties = {}, ...children) {
   return fill(document.createElementNS(SVG, name), properties, children);
 }
 
+/** A link to an application. A wildcard domain leads nowhere, so it is only text. */
+export function urlLink(url, text = url) {
+  return url.includes("*") ? element("span", {}, text) : element("a", { href: url, target: "_blank", rel: "noreferrer" }, text);
+}
+
 function fill(node, properties, children) {
   for (const [name, value] of Object.entries(properties)) {
     if (typeof value === "function") node.addEventListener(name.slice(2), value);

@@ -163,10 +163,10 @@ function settled(service, { wanted, running }, states) {
   return states.some(([, word]) => word === "not yet healthy") ? ["busy", "starting"] : ["ok", "running"];
 }
 
-/** Returns whether the service's name, image, state or one of its nodes contains the text. */
+/** Returns whether the service's name, image, state, domains or one of its nodes contains the text. */
 export function matches(service, text) {
   const words = text.toLowerCase().split(/\s+/).filter(Boolean);
   const nodes = service.containers.map((container) => container.node ?? "");
-  const all = [keyOf(service), service.image, summaryOf(service).word, ...nodes].join("\n").toLowerCase();
+  const all = [keyOf(service), service.image, summaryOf(service).word, ...(service.urls ?? []), ...nodes].join("\n").toLowerCase();
   return words.every((word) => all.includes(word));
 }

@@ -3,7 +3,7 @@
 import { get, post, stackPath } from "./api.js";
 import { line } from "./charts.js";
 import { confirmChange, openDialog } from "./confirm.js";
-import { element, keepRows, setAttribute, setText } from "./dom.js";
+import { element, keepRows, setAttribute, setText, urlLink } from "./dom.js";
 import { age, bytes, count, cpus } from "./format.js";
 import { followLog } from "./logs.js";
 import { keyOf, reasonOf, stateOf, summaryOf } from "./picture.js";
@@ -124,11 +124,14 @@ function replaceIfChanged(parent, children) {
 }
 
 /** What the service runs, where it is reached, and where it keeps its data. */
-function details({ image }, { urls = [], ports = [], mounts = [], backups = {} } = {}) {
+function details({ image, commit }, { urls = [], ports = [], mounts = [], backups = {} } = {}) {
   const entry = (title, items) => (items.length ? [element("dt", {}, title), ...items.map((item) => element("dd", {}, item))] : []);
-  const link = (url) => (url.includes("*") ? url : element("a", { href: url, target: "_blank", rel: "noreferrer" }, url));
   const snapshots = Object.entries(backups).map(([volume, at]) => `${volume}: ${at ? `${age(at)} ago` : "none yet"}`);
-  return [...entry("Image", [image]), ...entry("URLs", urls.map(link)), ...entry("Ports", ports), ...entry("Mounts", mounts), ...entry("Backups", snapshots)];
+  return [
+    ...entry("URLs", urls.map((url) => urlLink(url))), ...entry("Ports", ports),
+    ...entry("Image", [image]), ...entry("Commit", commit ? [commit] : []),
+    ...entry("Mounts", mounts), ...entry("Last backup", snapshots),
+  ];
 }
 
 /** The response of `why`, without the information that the container table already shows. */

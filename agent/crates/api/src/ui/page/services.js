@@ -3,7 +3,7 @@
 import { get, stackPath } from "./api.js";
 import { line } from "./charts.js";
 import { confirmChange, openDialog } from "./confirm.js";
-import { element, keepRows, setAttribute, setText } from "./dom.js";
+import { element, keepRows, setAttribute, setText, urlLink } from "./dom.js";
 import { age, bytes, count, cpus, date } from "./format.js";
 import { isPresent, keyOf, matches, stateOf, summaryOf } from "./picture.js";
 
@@ -54,7 +54,7 @@ function makeTable() {
 }
 
 function makeHead() {
-  const titles = ["Service", "Containers", "State", "Image", "Use", "Changed"];
+  const titles = ["Service", "Containers", "State", "Address", "Image", "Use", "Changed"];
   const cells = titles.map((title) => element("th", { scope: "col", class: title.toLowerCase() }, title));
   return { node: element("thead", {}, element("tr", {}, ...cells)), update: () => {} };
 }
@@ -64,7 +64,7 @@ function makeStack(history) {
   const counted = element("small");
   let name = "";
   const past = element("button", { type: "button", class: "quiet", onclick: () => showDeployments(name) }, "History…");
-  const head = element("tr", { class: "stack" }, element("th", { colspan: 3, scope: "rowgroup" }, title, counted, past));
+  const head = element("tr", { class: "stack" }, element("th", { colspan: 4, scope: "rowgroup" }, title, counted, past));
   const node = element("tbody", {}, head);
   const update = (stack) => {
     name = stack.name;
@@ -85,9 +85,10 @@ function makeRow(history) {
   const number = element("span");
   const [state, reason, image, changed] = ["b", "span", "td", "td"].map((tag) => element(tag));
   const use = element("td", { class: "use" });
+  const address = element("td", { class: "address" });
   image.className = "image";
   changed.className = "changed";
-  const cells = [element("th", { scope: "row" }, link), element("td", { class: "containers" }, pips, number), element("td", { class: "state" }, state, reason), image, use, changed];
+  const cells = [element("th", { scope: "row" }, link), element("td", { class: "containers" }, pips, number), element("td", { class: "state" }, state, reason), address, image, use, changed];
   const node = element("tr", { onclick: (event) => { if (!event.target.closest("a, button") && !getSelection().toString()) link.click(); } }, ...cells);
   const update = (service) => {
     const summary = summaryOf(service);
@@ -100,13 +101,23 @@ function makeRow(history) {
     setText(state, summary.word);
     setText(reason, summary.reason);
     setAttribute(reason, "title", summary.reason || null);
-    setText(image, service.image);
-    setAttribute(image, "title", service.image);
+    showAddresses(address, service);
+    setText(image, [service.image, service.commit?.slice(0, 7)].filter(Boolean).join(" · "));
+    setAttribute(image, "title", [service.image, service.commit].filter(Boolean).join("\n"));
     const last = Math.max(0, ...service.containers.map((container) => container.at));
     setText(changed, last ? age(last) : "");
     showUse(use, history.service(service.stack, service.name), service.name);
   };
   return { node, update };
+}
+
+/** The domains as links, followed by the published ports. */
+function showAddresses(cell, { urls = [], ports = [] }) {
+  const title = [...urls, ...ports].join("\n");
+  if (cell.title === title) return;
+  cell.title = title;
+  const links = urls.map((url) => urlLink(url, url.replace(/^https?:\/\/|\/$/g, "")));
+  cell.replaceChildren(...links, ...ports.map((port) => element("span", {}, port.replace(/^:|\/tcp$/g, ""))));
 }
 
 /** One mark for each desired container, and one for each extra container. */

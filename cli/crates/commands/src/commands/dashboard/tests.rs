@@ -13,6 +13,8 @@ use crate::progress::tests::parse_stack;
 
 fn show(model: &mut Model, services: &str) {
     let view = |status| ServiceView {
+        urls: Vec::new(),
+        ports: Vec::new(),
         stack: "shop".to_owned(),
         is_scalable: true,
         status,
