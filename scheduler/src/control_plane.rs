@@ -44,6 +44,7 @@ mod plugins;
 mod rebalance;
 mod resource;
 mod scale;
+mod scoped;
 mod services;
 mod ui_access;
 mod volume_copy;
@@ -61,6 +62,7 @@ use serde::{Deserialize, Serialize};
 use wharfie_model::id::NodeId;
 use wharfie_model::task_report::Report;
 use wharfie_model::time::Timestamp;
+use wharfie_model::ui_access::UiToken;
 
 use crate::assignment::{AssignmentPublisher, DirtyNodes, PublishedAssignments, epoch};
 use crate::raft;
@@ -804,6 +806,7 @@ pub(crate) fn execute(draft: &mut Draft<'_>, command: Command) -> Result<Reply, 
 fn dispatch(draft: &mut Draft<'_>, command: Command) -> Result<Reply, CommandError> {
     match command {
         Command::Deploy { stack, options } => deploy::deploy(draft, stack, &options),
+        Command::Scoped { scope, command } => scoped::execute(draft, &scope, *command),
         Command::EnsureResources { stack, service } => {
             deploy::ensure_service_resources(draft, &stack, &service)
         }
@@ -1000,8 +1003,19 @@ fn dispatch(draft: &mut Draft<'_>, command: Command) -> Result<Reply, CommandErr
             name,
             digest,
             is_read_only,
+            scope,
+            lifetime,
             session_key,
-        } => ui_access::create_token(draft, name, digest, is_read_only, session_key),
+        } => {
+            let token = UiToken {
+                digest,
+                is_read_only,
+                scope,
+                created_at: draft.now,
+                expires_at: lifetime.map(|lifetime| draft.now.plus(lifetime)),
+            };
+            ui_access::create_token(draft, name, token, session_key)
+        }
         Command::SetUnlockKey { key } => cluster::set_unlock_key(draft, key),
         Command::RemoveUiToken { name } => ui_access::remove_token(draft, name),
         Command::SetCertificate { certificate } => {

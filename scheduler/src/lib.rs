@@ -46,6 +46,7 @@ pub mod drain;
 pub mod plan;
 pub mod raft;
 pub mod reconcile;
+pub mod scope;
 pub mod state;
 pub mod status;
 pub mod why;

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use wharfie_model::alert::{BackupFailure, SentAlert};
@@ -20,6 +21,7 @@ use wharfie_model::node::{
     AddressPool, Availability, NodeConflict, NodeDescription, NodeLabel, Role,
 };
 use wharfie_model::plugin::Plugin;
+use wharfie_model::scope::StackScope;
 use wharfie_model::service::{AnonymousVolumes, ServiceSpec};
 use wharfie_model::stack::Stack;
 use wharfie_model::task::StopRequest;
@@ -42,6 +44,11 @@ pub enum Command {
     Deploy {
         stack: Stack,
         options: DeployOptions,
+    },
+    /// The command of a deployer that is limited to one stack. See [`crate::scope`].
+    Scoped {
+        scope: StackScope,
+        command: Box<Command>,
     },
     /// `run`: creates the networks, volumes, secrets and configs of one service, and starts nothing.
     EnsureResources {
@@ -361,6 +368,11 @@ pub enum Command {
         digest: String,
         #[serde(default)]
         is_read_only: bool,
+        #[serde(default)]
+        scope: Option<StackScope>,
+        /// Without it, the token never expires.
+        #[serde(default)]
+        lifetime: Option<Duration>,
         /// Key that signs sessions from now on, unless a key already exists.
         session_key: Secret,
     },
@@ -405,6 +417,20 @@ pub enum Command {
         node: NodeId,
         conflict: Option<NodeConflict>,
     },
+}
+
+impl Command {
+    /// Limits the command to the scope of its sender, unless that is an administrator.
+    #[must_use]
+    pub fn within(self, scope: Option<&StackScope>) -> Self {
+        match scope {
+            Some(scope) => Self::Scoped {
+                scope: scope.clone(),
+                command: Box::new(self),
+            },
+            None => self,
+        }
+    }
 }
 
 /// The result of a backup step.

@@ -14,6 +14,7 @@ use wharfie_model::quantity::plural;
 
 use crate::reconcile::data::survey::HostPathError;
 use crate::reconcile::disruption::BudgetError;
+use crate::scope::Refusal;
 
 /// Reason why a node cannot be removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -205,6 +206,10 @@ pub enum CommandError {
     },
     #[error("stack `{stack}` has changed since the plan was made")]
     PlanOutdated { stack: String },
+    #[error(transparent)]
+    OutOfScope(#[from] Refusal),
+    #[error("the name `{name}` also fits stack `{owner}`, which has created it")]
+    AmbiguousName { name: String, owner: String },
     #[error("no rollout of stack `{stack}` {state}")]
     NoRollout {
         stack: String,
@@ -473,6 +478,10 @@ impl CommandError {
             Self::VolumeChanged { .. } => Some(
                 "Restore its `driver_opts`, or give it another name. `wharfie up --yes` recreates the volume, which deletes its data.".into(),
             ),
+            Self::OutOfScope(refusal) => Some(refusal.hint()),
+            Self::AmbiguousName { .. } => {
+                Some("Give it another `name`, or share it with `external: true`.".into())
+            }
             Self::PlanOutdated { .. } => Some("Create a new plan with `wharfie plan`.".into()),
             Self::LinksOtherNetwork { .. } => {
                 Some("Connect both to a user-defined network (`docker network create`).".into())

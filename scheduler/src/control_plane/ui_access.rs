@@ -16,8 +16,7 @@ const KIND: &str = "token";
 pub(super) fn create_token(
     draft: &mut Draft<'_>,
     name: String,
-    digest: String,
-    is_read_only: bool,
+    token: UiToken,
     session_key: Secret,
 ) -> Result<Reply, CommandError> {
     let mut access = (*draft.state().ui_access).clone();
@@ -28,11 +27,6 @@ pub(super) fn create_token(
     if access.session_key == Secret::default() {
         access.session_key = session_key;
     }
-    let token = UiToken {
-        digest,
-        is_read_only,
-        created_at: draft.now,
-    };
     access.tokens.insert(name, token);
     draft.push(Change::SetUiAccess(Arc::new(access)));
     Ok(Reply::Done)
@@ -61,6 +55,8 @@ mod tests {
             name: name.to_owned(),
             digest: format!("digest of {name}"),
             is_read_only: false,
+            scope: None,
+            lifetime: None,
             session_key: Secret::new(key),
         };
         world.command(create("ann", "first")).unwrap();

@@ -27,6 +27,7 @@ impl Direction {
     pub(super) fn of(command: &Command) -> Self {
         match command {
             Command::RollBack { .. } => Self::Back,
+            Command::Scoped { command, .. } => Self::of(command),
             _ => Self::Forward,
         }
     }

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::cluster::Secret;
+use super::scope::StackScope;
 use super::time::Timestamp;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,8 +25,29 @@ pub struct UiToken {
     /// SHA-256 in hex. Only the user has the token itself.
     pub digest: String,
     /// Whether the token's user is barred from making changes in the web UI. In the API, every
-    /// token is read-only.
+    /// token without a `scope` is read-only.
     #[serde(default)]
     pub is_read_only: bool,
+    /// The stack that the token deploys. Such a token neither logs in nor reads anything else.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scope: Option<StackScope>,
     pub created_at: Timestamp,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires_at: Option<Timestamp>,
+}
+
+impl UiAccess {
+    /// Returns the tokens that may log in and read the whole cluster at this time.
+    #[must_use]
+    pub fn of_users(&self, now: Timestamp) -> Self {
+        let mut access = self.clone();
+        (access.tokens).retain(|_, token| token.scope.is_none() && !token.has_expired(now));
+        access
+    }
+}
+
+impl UiToken {
+    pub fn has_expired(&self, now: Timestamp) -> bool {
+        self.expires_at.is_some_and(|end| end <= now)
+    }
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use wharfie_model::container::{
     ContainerSpec, NamespaceMode, NetworkMode, Protocol, PublishMode, PublishedPort, Sibling,
 };
+use wharfie_model::content_template::may_become;
 use wharfie_model::dependency::{DependencyGraph, shared_with};
 use wharfie_model::http_route::{HttpRoute, INGRESS_PORTS};
 use wharfie_model::id::NodeId;
@@ -39,6 +40,7 @@ pub(super) fn check(
     };
     cycles(state, stack, selected)?;
     external(state, stack, selected)?;
+    ambiguous_names(state, stack)?;
     super::storage::check(state, stack, selected)?;
     joined(state, stack, selected)?;
     shared_services(state, stack, selected, options.start)?;
@@ -177,6 +179,35 @@ pub(super) fn external(
     } else {
         Err(CommandError::MissingExternal { missing })
     }
+}
+
+/// Checks that no other stack has taken a default name: `shop_db_data` is `data` of `shop_db`, and `db_data` of `shop`.
+/// The two would share it by accident, or because a deployer with a scope has planned that.
+fn ambiguous_names(state: &State, stack: &Stack) -> Result<(), CommandError> {
+    let fits = |name: &str, stack: &str| {
+        (name.strip_prefix(stack)).is_some_and(|rest| rest.starts_with('_'))
+    };
+    let templates = (stack.services.values()).flat_map(|it| it.volume_templates.values());
+    let volumes = Vec::from_iter(stack.volumes.values().chain(templates));
+    let has_volume = |name: &String| {
+        (volumes.iter()).any(|it| !it.external && (it.name == *name || may_become(&it.name, name)))
+    };
+    let has_network =
+        |name: &String| (stack.networks.values()).any(|it| !it.external && it.name == *name);
+    let known_volumes = (state.volumes.values()).map(|it| (&it.spec.name, &it.stack));
+    let known_networks = (state.networks.values()).map(|it| (&it.spec.name, &it.stack));
+    let declared = (known_volumes.filter(|(name, _)| has_volume(name)))
+        .chain(known_networks.filter(|(name, _)| has_network(name)));
+    for (name, owner) in declared {
+        if let Some(owner) = owner.as_ref().filter(|owner| **owner != stack.name)
+            && fits(name, owner)
+            && fits(name, &stack.name)
+        {
+            let (name, owner) = (name.clone(), owner.clone());
+            return Err(CommandError::AmbiguousName { name, owner });
+        }
+    }
+    Ok(())
 }
 
 /// Checks that containers outside the file whose namespaces or volumes are shared exist.

@@ -1,0 +1,108 @@
+//! The files that a scope may give to its containers.
+
+use wharfie_model::container::{
+    BindCopy, ContainerSpec, FileGrant, Mount, MountSource, Sibling, VolumesFrom,
+};
+use wharfie_model::content::current_name;
+use wharfie_model::content_template::is_template;
+use wharfie_model::scope::GrantKind;
+
+use super::resources;
+use super::review::{Kind, Review};
+
+/// The source of a mount that has only its copy. A node prefers its own files to a copy, but nobody can create this
+/// directory.
+pub const COPY_ROOT: &str = "/proc/wharfie-copy/";
+
+pub(super) fn mount(review: &mut Review<'_>, container: &ContainerSpec, mount: &Mount) {
+    let Mount {
+        target,
+        read_only,
+        source,
+    } = mount;
+    review.plain_path(target);
+    match source {
+        MountSource::Volume {
+            name,
+            no_copy: _,
+            subpath,
+        } => {
+            resources::used_volume(review, name);
+            review.plain_path(subpath.as_deref().unwrap_or_default());
+        }
+        MountSource::Image { image: _, subpath } => {
+            review.plain_path(subpath.as_deref().unwrap_or_default());
+        }
+        // The device filter also applies to a tmpfs with the option `dev`.
+        MountSource::Anonymous { no_copy: _ }
+        | MountSource::Tmpfs {
+            size: _,
+            mode: _,
+            uid: _,
+            gid: _,
+            options: _,
+        } => {}
+        MountSource::Bind {
+            path,
+            create: _,
+            propagation,
+            recursive: _,
+            writable_below,
+        } => {
+            review.plain_path(path);
+            let mode = propagation.as_deref().unwrap_or("rprivate");
+            let is_private = matches!(mode, "" | "private" | "rprivate");
+            review.require_if(!is_private, "propagation", GrantKind::Privileged);
+            let has_copy = matches!(
+                container.bind_copies.get(path),
+                Some(BindCopy::Content { .. })
+            );
+            if has_copy && *read_only && path.starts_with(COPY_ROOT) && !is_template(path) {
+                return;
+            }
+            if *read_only && !*writable_below {
+                let what = format!("the host path {path}");
+                review.require(what, GrantKind::BindReadOnly.of(path));
+            } else {
+                let what = format!("the writable host path {path} (project files need `:ro`)");
+                review.require(what, GrantKind::Bind.of(path));
+            }
+        }
+    }
+}
+
+pub(super) fn copy(review: &mut Review<'_>, copy: &BindCopy) {
+    match copy {
+        BindCopy::Content { config, digest: _ } => review.uses(Kind::Config, config),
+        BindCopy::TooLarge => {}
+    }
+}
+
+pub(super) fn volumes_from(review: &mut Review<'_>, from: &VolumesFrom) {
+    let VolumesFrom {
+        container,
+        read_only: _,
+    } = from;
+    match container {
+        // `check_outcome` reviews that service.
+        Sibling::Service(_) => {}
+        Sibling::Container(name) => review.forbid(format!("the volumes of container `{name}`")),
+    }
+}
+
+pub(super) fn file(review: &mut Review<'_>, kind: Kind, grant: &FileGrant) {
+    let FileGrant {
+        source,
+        target,
+        uid: _,
+        gid: _,
+        mode: _,
+        rendered: _,
+    } = grant;
+    // An earlier content of a granted secret has a name of its own.
+    let current = current_name(source);
+    if !review.scope.allows(&kind.grant(current)) {
+        review.uses(kind, source);
+    }
+    review.plain_path(target);
+}
