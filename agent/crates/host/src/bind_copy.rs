@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{self, Read as _};
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
 use scheduler::reconcile::data::host_paths::{bind_mounts, overlaps};
@@ -143,7 +143,27 @@ fn is_same(copy: &[u8], own: &Path) -> io::Result<bool> {
     Ok(unmatched.is_empty())
 }
 
+/// Checks that a copy is a plain tree. A deployer with a scope writes its own archive, in which `root` could be a link to
+/// the host's `/`.
+fn check_tree(content: &[u8]) -> io::Result<()> {
+    let mut is_directory = BTreeMap::from([(PathBuf::new(), true)]);
+    for entry in tar::Archive::new(content).entries()? {
+        let entry = entry?;
+        let (path, kind) = (entry.path()?.into_owned(), entry.header().entry_type());
+        let is_nested = path.components().count() > 1;
+        let is_plain = (kind.is_file() || kind.is_dir() || kind.is_symlink() && is_nested)
+            && (path.components()).all(|part| matches!(part, Component::Normal(_)))
+            && path.parent().and_then(|it| is_directory.get(it)) == Some(&true);
+        if !is_plain || is_directory.insert(path.clone(), kind.is_dir()).is_some() {
+            let message = format!("unexpected entry {}", path.display());
+            return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+        }
+    }
+    Ok(())
+}
+
 fn unpack(content: &[u8], directory: &Path) -> io::Result<PathBuf> {
+    check_tree(content)?;
     let root = directory.join("root");
     // The container is being prepared again.
     if root.exists() {
@@ -191,6 +211,29 @@ mod tests {
         let placed = place(&spec, &configs, "/missing/file", container.path()).await;
         let reason = placed.unwrap_err().reason;
         assert!(reason.contains("File name too long"), "{reason}");
+    }
+
+    #[test]
+    fn a_copy_cannot_lead_out_of_its_directory() {
+        use tar::EntryType::{Directory, Link, Regular, Symlink};
+
+        let is_unpacked = |entries: &[(&str, tar::EntryType)]| {
+            let mut archive = tar::Builder::new(Vec::new());
+            for (path, kind) in entries {
+                let mut header = tar::Header::new_gnu();
+                header.set_size(0);
+                header.set_entry_type(*kind);
+                header.set_link_name("/").unwrap();
+                archive.append_data(&mut header, path, io::empty()).unwrap();
+            }
+            check_tree(&archive.into_inner().unwrap()).is_ok()
+        };
+        let (root, link) = (("root", Directory), ("root/a", Symlink));
+        assert!(is_unpacked(&[root, link, ("root/b", Regular)]));
+        assert!(!is_unpacked(&[("root", Symlink)]));
+        assert!(!is_unpacked(&[root, ("root/a", Link)]));
+        assert!(!is_unpacked(&[root, link, ("root/a/etc", Directory)]));
+        assert!(!is_unpacked(&[root, link, ("root/a", Directory)]));
     }
 
     #[test]
