@@ -7,6 +7,12 @@ pub const OWN_USER_AGENT: &str = concat!("wharfie/", env!("CARGO_PKG_VERSION"));
 /// response, it carries the warning that the response is stale.
 pub const STALE_HEADER: &str = "wharfie-stale";
 
+/// Names the token whose scope applies to a request on the API socket, and to the rest of its connection.
+pub const TOKEN_HEADER: &str = "wharfie-token";
+
+/// Marks the response to a ping from a client that is limited to one stack.
+pub const SCOPE_HEADER: &str = "wharfie-scope";
+
 /// The trailer with the reason why an archive has ended early.
 pub const ERROR_TRAILER: &str = "x-wharfie-error";
 

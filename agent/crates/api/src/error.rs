@@ -7,6 +7,7 @@
 use http::{Response, StatusCode, header};
 use scheduler::control_plane::CommandError;
 use scheduler::reconcile::disruption::BudgetError;
+use scheduler::scope::Refusal;
 use thiserror::Error;
 use wharfie_api_types::docker::ErrorResponse;
 use wharfie_image::{ErrorKind, ImageError};
@@ -152,6 +153,12 @@ pub(super) fn bad_request(text: impl Into<String>) -> EngineError {
     EngineError::BadRequest(text.into())
 }
 
+impl From<Refusal> for EngineError {
+    fn from(refusal: Refusal) -> Self {
+        Self::Refused(refusal.into())
+    }
+}
+
 impl From<ImageError> for EngineError {
     fn from(error: ImageError) -> Self {
         let text = ErrorChain(&error).to_string();
@@ -205,6 +212,7 @@ fn command_error_status(error: &CommandError) -> StatusCode {
         CommandError::NetworkPredefined { .. } | CommandError::NetworkInUse { .. } => {
             StatusCode::FORBIDDEN
         }
+        CommandError::OutOfScope(_) => StatusCode::FORBIDDEN,
         CommandError::NotLeader { .. }
         | CommandError::NoQuorum
         | CommandError::NotAManager { .. }
@@ -214,6 +222,7 @@ fn command_error_status(error: &CommandError) -> StatusCode {
         CommandError::PortTaken { .. }
         | CommandError::RollbackConflict(_)
         | CommandError::NameTaken { .. }
+        | CommandError::AmbiguousName { .. }
         | CommandError::SubnetTaken { .. }
         | CommandError::AddressTaken { .. }
         | CommandError::CannotConnect { .. }

@@ -69,6 +69,7 @@ mod request_line;
 mod response;
 mod rootless;
 mod route;
+mod scope;
 mod server;
 mod socket;
 mod sorted;

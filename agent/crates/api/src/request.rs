@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use wharfie_api_types::docker::drop_nulls;
+use wharfie_model::scope::StackScope;
 use wharfie_sys::body;
 use wharfie_sys::body::Body;
 use wharfie_sys::go_json::Document;
@@ -114,6 +115,11 @@ impl ApiRequest {
     /// Returns the sender, or `None` if a manager has forwarded the request.
     pub(crate) fn caller(&self) -> Option<&Caller> {
         self.parts.extensions.get()
+    }
+
+    /// Returns the stack that the sender is limited to, or `None` for an administrator.
+    pub(crate) fn scope(&self) -> Option<&StackScope> {
+        self.caller()?.scope.as_deref()
     }
 
     /// Returns a header as a string, or `None` if it is not a valid string.

@@ -8,6 +8,7 @@
 //! there is no TCP port without certificates. A panic in a handler closes only that connection.
 
 use std::convert::Infallible;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -32,6 +33,8 @@ use crate::caller::Caller;
 use crate::local_client;
 use crate::read_consistency;
 use crate::request::ApiRequest;
+use crate::scope::token::{ConnectionToken, RequestToken};
+use crate::scope::{self, Admitted};
 
 /// Grace period for in-flight requests on shutdown. Streams never finish on their own.
 pub(super) const SHUTDOWN_GRACE: Duration = Duration::from_millis(500);
@@ -81,6 +84,7 @@ pub(crate) async fn serve_connection(
     let connection = SocketStream::new(socket.clone());
     let has_request = CancellationToken::new();
     let first_request = has_request.clone();
+    let token = ConnectionToken::default();
     let service = service_fn(move |mut request: Request<Incoming>| {
         first_request.cancel();
         let context = context.clone();
@@ -89,6 +93,7 @@ pub(crate) async fn serve_connection(
             .clone()
             .unwrap_or_else(|| Caller::forwarded_by_gateway(request.headers()));
         request.extensions_mut().insert(caller);
+        token.apply(&context, &mut request);
         async move { Ok::<_, Infallible>(handle(context, request.map(Body::new)).await) }
     });
     let connection = http1::Builder::new()
@@ -139,15 +144,24 @@ async fn respond(
     request: Request<Body>,
 ) -> Result<Response<Body>, (Dialect, EngineError)> {
     refuse_browsers(request.headers()).map_err(|error| (Dialect::Docker, error))?;
+    let token = request.extensions().get::<RequestToken>().cloned();
     let request = ApiRequest::new(request).map_err(|error| (Dialect::Docker, error))?;
     let dialect = request.dialect;
-    let endpoint = (request.endpoint.clone()).ok_or((dialect, EngineError::NoRoute))?;
-    let freshness = read_consistency::ensure(&context, &request, endpoint.policy().state)
-        .await
-        .map_err(|error| (dialect, error))?;
-    let mut response = route::route(context.clone(), request, endpoint)
-        .await
-        .map_err(|error| (dialect, error))?;
+    let serving = pin!(serve(context.clone(), request));
+    let served = match token {
+        Some(token) => token.while_valid(context, serving).await,
+        None => serving.await,
+    };
+    served.map_err(|error| (dialect, error))
+}
+
+async fn serve(context: Arc<Context>, request: ApiRequest) -> Result<Response<Body>, EngineError> {
+    let endpoint = request.endpoint.clone().ok_or(EngineError::NoRoute)?;
+    let freshness = read_consistency::ensure(&context, &request, endpoint.policy().state).await?;
+    let mut response = match scope::admit(&context, &request, endpoint)? {
+        Admitted::Route(endpoint) => route::route(context.clone(), request, endpoint).await?,
+        Admitted::Answered(response) => response,
+    };
     read_consistency::mark(&context, freshness, &mut response);
     Ok(response)
 }

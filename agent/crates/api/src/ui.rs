@@ -32,6 +32,7 @@ use tokio_util::sync::CancellationToken;
 use wharfie_compose::settings::UiSettings;
 use wharfie_model::node::Role;
 use wharfie_sys::body::Body;
+use wharfie_sys::clock::wall_time;
 use wharfie_sys::error_chain::ErrorChain;
 use wharfie_sys::host_network;
 use wharfie_sys::tls_files::TlsFilesError;
@@ -43,7 +44,7 @@ use super::remote::ServerTls;
 use super::response::{self, ApiResult};
 
 pub use self::gateway::{Connect, Connection, Gateway};
-use self::gateway::{GatewayConfig, TokenUse};
+use self::gateway::{GatewayConfig, StackTokens, TokenUse};
 
 /// Retry interval for opening the listener. The address may belong to an interface that comes up
 /// later, and the certificate may not exist yet.
@@ -162,6 +163,7 @@ pub(super) async fn serve(context: Arc<Context>, socket: PathBuf, shutdown: Canc
         hosts,
         tls,
         token_use: TokenUse::Often,
+        stack_token: stack_tokens(&context),
         ..gateway_config(&context, socket)
     });
     gateway.serve(listener, shutdown).await;
@@ -198,7 +200,8 @@ fn gateway_config(context: &Context, socket: PathBuf) -> GatewayConfig {
         tls: None,
         token_use: TokenUse::Never,
         recorder: Some(context.audit.recorder().clone()),
-        access: Box::new(move || states.borrow().ui_access.clone()),
+        stack_token: Box::new(|_| None),
+        access: Box::new(move || Arc::new(states.borrow().ui_access.of_users(wall_time()))),
         connect: Box::new(move || {
             let socket = socket.clone();
             let connect = async move {
@@ -208,6 +211,16 @@ fn gateway_config(context: &Context, socket: PathBuf) -> GatewayConfig {
             connect.boxed()
         }),
     }
+}
+
+fn stack_tokens(context: &Context) -> StackTokens {
+    let states = context.watch();
+    Box::new(move |token| {
+        let access = states.borrow().ui_access.clone();
+        let name = session::user_of_token(&access, token)?;
+        let has_scope = access.tokens.get(name)?.scope.is_some();
+        has_scope.then(|| name.to_owned())
+    })
 }
 
 async fn open(settings: &UiSettings) -> Result<(TcpListener, Option<ServerTls>), String> {

@@ -32,6 +32,7 @@ mod route_problems;
 mod route_requests;
 mod run;
 pub(crate) mod sources;
+mod scoped;
 mod stack_actions;
 pub(crate) mod ui_tokens;
 pub(crate) mod volumes;

@@ -84,6 +84,20 @@ pub struct BuildRequest {
     /// body.
     #[serde(skip)]
     pub logins: BTreeMap<String, Credentials>,
+    /// Set by the node if the client is limited to one stack.
+    #[serde(skip)]
+    pub confinement: Option<Confinement>,
+}
+
+/// What a build may use, if its client is not an administrator.
+#[derive(Clone, Debug, Default)]
+pub struct Confinement {
+    /// Builds share cached steps and cache mounts only within a namespace.
+    pub namespace: String,
+    /// The image that each base in the Dockerfile stands for.
+    pub bases: BTreeMap<String, String>,
+    /// The URLs that `ADD` may fetch, with their credentials.
+    pub urls: BTreeSet<String>,
 }
 
 impl BuildRequest {

@@ -189,6 +189,11 @@ impl CacheMount {
         self.directory.join("versions.json")
     }
 
+    /// Returns the path of the file that names the stack whose deployer has sent the files.
+    pub fn owner(&self) -> PathBuf {
+        self.directory.join("owner")
+    }
+
     /// Returns the directory that keeps a client's outdated files until their successors have arrived.
     pub fn bases(&self) -> PathBuf {
         self.directory.join("bases")

@@ -9,6 +9,7 @@
 //! | module | what it does |
 //! |---|---|
 //! | [`error`] | build errors |
+//! | [`confinement`] | keeps the build of a deployer with a scope to its admitted inputs |
 //! | [`solve`] | runs the steps of a plan, or takes them from the cache |
 //! | [`solved`], [`used_layers`] | the outcome of the steps, and the layers that they use |
 //! | [`key`] | computes the cache key, which determines when a step runs again |
@@ -94,6 +95,7 @@ mod attestation;
 mod buildkit_keys;
 mod cache_mount;
 mod chmod;
+mod confinement;
 mod context_paths;
 mod copy;
 mod download_cache;
@@ -129,7 +131,7 @@ mod unportable;
 mod used_layers;
 mod vacant;
 
-use cache_mount::CacheMount;
+pub use cache_mount::CacheMount;
 pub use error::{BuildError, ContextError, FileError, RequestError, RunError, StepNetworkError};
 pub use prune::{CacheUsage, PruneSelection, UnknownFilter};
 pub use result_files::{pack_files, visit_files};
@@ -248,6 +250,7 @@ impl Builder {
         let options = request.options()?;
         let warn = |text| events.send(BuildEvent::Warning { text });
         let (plan, layers) = self.plan(file, &options, &request, &warn).await?;
+        confinement::check_sources(&request, &plan)?;
         for entitlement in entitlements(&plan.graph) {
             if !request.allowed.iter().any(|allowed| allowed == entitlement) {
                 return Err(BuildError::Entitlement(entitlement.to_owned()));
@@ -377,7 +380,8 @@ impl Builder {
                 Ok(Planned::Ready(plan)) => return Ok((*plan, layers)),
                 Ok(Planned::NeedsImages(missing)) => {
                     for wanted in missing {
-                        let base = self.base_image(&wanted, request, &mut layers, warn).await;
+                        let admitted = confinement::base(request, &wanted)?;
+                        let base = self.base_image(&admitted, request, &mut layers, warn).await;
                         let base = base.map_err(|error| placed(file, &wanted.reference, error))?;
                         images.insert(wanted, base);
                     }

@@ -374,8 +374,10 @@ async fn mounts(
                     .iter()
                     .map(|part| part.display().to_string())
                     .collect();
+                let own_id = (request.confinement.as_ref())
+                    .map(|confinement| format!("{}\0{id}", confinement.namespace));
                 let wanted = CacheRequest {
-                    id,
+                    id: own_id.as_deref().unwrap_or(id),
                     // Two mounts must not share the changes of one overlay.
                     sharing: if first.is_empty() {
                         *sharing

@@ -336,6 +336,10 @@ impl<'a> Solver<'a> {
         if let Ok(Some(epoch)) = super::source_date_epoch::of(self.request) {
             parts.push(format!("epoch {epoch}"));
         }
+        // A step's result depends on more than its key, such as on secrets and on the network.
+        if let Some(confinement) = &self.request.confinement {
+            parts.push(format!("namespace {}", confinement.namespace));
+        }
         key::of(operation, below, &parts)
     }
 

@@ -168,7 +168,7 @@ impl Reference {
 
     /// Returns whether the registry is on this host. As in Docker, it is then accessed over plain
     /// HTTP.
-    pub(crate) fn is_loopback(&self) -> bool {
+    pub fn is_loopback(&self) -> bool {
         is_loopback(host_of(&self.registry))
     }
 }

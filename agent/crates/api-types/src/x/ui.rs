@@ -1,6 +1,7 @@
 //! API tokens, and the sessions of the web UI.
 
 use serde::{Deserialize, Serialize};
+use wharfie_model::scope::StackScope;
 use wharfie_model::time::Timestamp;
 
 /// The path at which the web UI's gateway reports the session of a browser or token.
@@ -14,6 +15,12 @@ pub struct NewUiToken {
     pub name: String,
     #[serde(default)]
     pub is_read_only: bool,
+    /// The stack that the token may build, deploy and read.
+    #[serde(default)]
+    pub scope: Option<StackScope>,
+    /// Without it, the token never expires.
+    #[serde(default)]
+    pub lifetime_seconds: Option<u64>,
 }
 
 /// The response to creating a token. No other response ever contains the token.
@@ -29,7 +36,11 @@ pub struct CreatedUiToken {
 pub struct UiTokenView {
     pub name: String,
     pub is_read_only: bool,
+    #[serde(default)]
+    pub scope: Option<StackScope>,
     pub created_at: Timestamp,
+    #[serde(default)]
+    pub expires_at: Option<Timestamp>,
 }
 
 /// The response to `GET` `/ui/session`.

@@ -52,6 +52,9 @@ pub(crate) async fn list(context: &Context, request: &ApiRequest) -> ApiResult {
     let all = request.params.flag("all") || filters.has("status") || limit.is_some();
     let state = context.state();
     let mut containers = lookup::containers(&state);
+    if let Some(scope) = request.scope() {
+        containers.retain(|container| container.service.stack.as_ref() == Some(&scope.stack));
+    }
     // Only Docker Compose filters by this label. Given two containers for one replica, it might
     // keep the one without the data.
     if (filters.values("label").iter()).any(|label| label == "com.docker.compose.config-hash") {

@@ -90,7 +90,9 @@ pub(crate) async fn list(context: &Context, request: &ApiRequest) -> ApiResult {
         .iter()
         .filter(|(name, row)| {
             let is_dangling = !ref_counts.contains_key(*name) && !is_used(&state, name);
-            names.matches(name)
+            let owner = state.volumes.get(*name).and_then(|it| it.stack.as_ref());
+            (request.scope()).is_none_or(|scope| owner == Some(&scope.stack))
+                && names.matches(name)
                 && filters.match_labels(&row.spec.labels)
                 && filters.any("driver", |driver| {
                     driver == row.spec.plugin().unwrap_or("local")
@@ -104,7 +106,8 @@ pub(crate) async fn list(context: &Context, request: &ApiRequest) -> ApiResult {
     response::json(&Sorted(VolumeList {
         volumes,
         warnings: Some(backups::warnings(&state, wall_time()))
-            .filter(|it| !it.is_empty() && state.repository.is_some()),
+            .filter(|it| !it.is_empty() && state.repository.is_some())
+            .filter(|_| request.scope().is_none()),
     }))
 }
 

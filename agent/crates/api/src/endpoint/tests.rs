@@ -63,6 +63,20 @@ fn policies_are_the_reviewed_ones() {
 }
 
 #[test]
+fn a_scope_has_only_the_reviewed_endpoints() {
+    use crate::scope::permission::{self, Permission};
+
+    let is_listed = |route: &&Route| {
+        let endpoint = resolve(&route.method, route.path);
+        !matches!(permission::of(&endpoint), Permission::Denied)
+    };
+    let describe = |route: &Route| format!("{} {}", route.method, route.path);
+    let listed: BTreeSet<String> = Endpoint::routes().filter(is_listed).map(describe).collect();
+    let reviewed = include_str!("scoped.txt").lines().map(str::to_owned);
+    assert_eq!(listed, BTreeSet::from_iter(reviewed));
+}
+
+#[test]
 fn tokens_can_only_read() {
     for route in Endpoint::routes() {
         if resolve(&route.method, route.path).policy().token == Access::Allow {

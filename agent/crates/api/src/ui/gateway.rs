@@ -3,6 +3,7 @@
 //!
 //! ```text
 //! request with `Authorization` ─► token ─► read-only? ─────────────────► socket
+//!                                   └─► of a stack: its name ──────────► socket     which applies its scope
 //! request ─► Host, Origin ─┬─► `GET /ui…` ─────────────────────────────► socket     the files are not secret
 //!                          ├─► `POST /ui/session` ─ token ─► cookie, page token
 //!                          └─► cookie and page token ─► allowed? ──────► socket
@@ -32,7 +33,7 @@ use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
-use wharfie_api_types::header::STALE_HEADER;
+use wharfie_api_types::header::{STALE_HEADER, TOKEN_HEADER};
 use wharfie_api_types::x::ui::SESSION_PATH;
 use wharfie_api_types::x::ui::{LoggedIn, Login, SessionRights, Ticket};
 use wharfie_cluster::audit::{Attempt, Recorder};
@@ -97,6 +98,13 @@ pub(super) enum TokenUse {
     Never,
 }
 
+/// Returns the name of a token that has a scope, even if it has expired.
+pub(super) type StackTokens = Box<dyn Fn(&str) -> Option<String> + Send + Sync>;
+
+/// The name of the token for a stack that a request has presented, in its extensions.
+#[derive(Clone)]
+struct StackToken(String);
+
 pub(super) struct GatewayConfig {
     pub(super) port: u16,
     /// Names that browsers may use, besides addresses and `localhost`.
@@ -106,7 +114,8 @@ pub(super) struct GatewayConfig {
     pub(super) token_use: TokenUse,
     /// Takes logins and refusals. `None` outside of a node's process.
     pub(super) recorder: Option<Recorder>,
-    /// Returns the current tokens.
+    pub(super) stack_token: StackTokens,
+    /// Returns the current tokens of users.
     pub(super) access: Box<dyn Fn() -> Arc<UiAccess> + Send + Sync>,
     pub(super) connect: Connect,
 }
@@ -139,7 +148,9 @@ impl Gateway {
         let row = UiToken {
             digest: digest_of(&token),
             is_read_only: false,
+            scope: None,
             created_at: wall_time(),
+            expires_at: None,
         };
         let access = Arc::new(UiAccess {
             session_key: new_secret(),
@@ -151,6 +162,7 @@ impl Gateway {
             tls: None,
             token_use: TokenUse::Once,
             recorder: None,
+            stack_token: Box::new(|_| None),
             access: Box::new(move || access.clone()),
             connect,
         });
@@ -266,7 +278,11 @@ impl Gateway {
     }
 
     async fn respond(self: &Arc<Self>, client: IpAddr, request: Request<Incoming>) -> ApiResult {
-        let (parts, body) = request.into_parts();
+        let (mut parts, body) = request.into_parts();
+        if let Some(name) = bearer_token(&parts.headers).and_then(&self.config.stack_token) {
+            parts.extensions.insert(StackToken(name));
+            return self.pass_on(&parts, Body::new(body), None).await;
+        }
         if (parts.method.as_str(), parts.uri.path()) == ("GET", SESSION_PATH) {
             return self.describe_session(&parts);
         }
@@ -450,7 +466,7 @@ impl Gateway {
             let user =
                 bearer_token(headers).and_then(|token| session::user_of_token(&access, token));
             return user.map(str::to_owned).ok_or_else(|| {
-                let hint = "Create a token with `wharfie token create --read-only NAME`, and pass it in WHARFIE_TOKEN or as \
+                let hint = "Create a token with `wharfie token create NAME`, and pass it in WHARFIE_TOKEN or as \
                  `Authorization: Bearer`. Only managers can verify tokens.";
                 unauthorized("a valid token is required", hint)
             });
@@ -513,7 +529,7 @@ impl Gateway {
     }
 
     /// Forwards a request to the API without the browser's headers, which the API would reject.
-    async fn pass_on(&self, parts: &Parts, body: Bytes, user: Option<&str>) -> ApiResult {
+    async fn pass_on(&self, parts: &Parts, body: impl Into<Body>, user: Option<&str>) -> ApiResult {
         let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
         let mut request = Request::builder()
             .method(parts.method.clone())
@@ -532,12 +548,18 @@ impl Gateway {
                 request = request.header(name, signature);
             }
         }
+        if let Some(StackToken(name)) = parts.extensions.get() {
+            request = request.header(TOKEN_HEADER, name);
+            if let Some(logins) = parts.headers.get("x-registry-config") {
+                request = request.header("x-registry-config", logins);
+            }
+        }
         // With `wharfie ui`, the socket knows the user.
         if let Some(user) = user.filter(|_| self.config.token_use != TokenUse::Once) {
             request = request.header(USER_HEADER, user);
         }
         let request = request
-            .body(Body::from(body))
+            .body(Into::<Body>::into(body))
             .map_err(|error| EngineError::internal(&error))?;
         let unavailable = |error: &dyn std::error::Error| {
             EngineError::Unavailable(format!("the node is not responding: {error}"))

@@ -108,7 +108,9 @@ mod tests {
             let token = UiToken {
                 digest: digest_of(token),
                 is_read_only: false,
+                scope: None,
                 created_at: Timestamp::EPOCH,
+                expires_at: None,
             };
             ((*name).to_owned(), token)
         };

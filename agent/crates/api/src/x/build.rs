@@ -12,6 +12,7 @@ use std::{fs, io};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::Response;
+use nix::fcntl::FlockArg;
 use tokio::sync::mpsc;
 use tokio_util::io::SyncIoBridge;
 use tokio_util::sync::CancellationToken;
@@ -20,12 +21,12 @@ use wharfie_build_input::BuildRequest;
 use wharfie_build_input::compare_context;
 use wharfie_build_input::context_delta::{self, Decoder};
 use wharfie_build_input::unpack_files;
-use wharfie_builder::{BuildError, Built};
+use wharfie_builder::{BuildError, Built, CacheMount};
 use wharfie_sys::body::Body;
 use wharfie_sys::error_chain::ErrorChain;
 use wharfie_sys::{if_exists, tasks};
 
-use super::login;
+use super::{login, scoped};
 use crate::Context;
 use crate::audit::late_result;
 use crate::endpoint::body::{BuildLines, Json};
@@ -44,7 +45,7 @@ pub(super) async fn build(
     mut request: JsonRequest<BuildRequest>,
 ) -> ApiResult<BuildLines<BuildEvent>> {
     let logins = login::of_request(&request)?;
-    let wanted = BuildRequest {
+    let mut wanted = BuildRequest {
         logins,
         ..request.json().await?
     };
@@ -52,7 +53,11 @@ pub(super) async fn build(
     let cancel = CancellationToken::new();
     let kept = context.builder.keep_client_files(&wanted);
     let kept = kept.map_err(|error| bad_request(error.to_string()))?;
-    let building = builds(&context, wanted, kept);
+    let locks = match request.scope() {
+        Some(scope) => scoped::build::confine(&context, scope, &mut wanted, &kept).await?,
+        None => Vec::new(),
+    };
+    let building = builds(&context, wanted, (locks, kept));
     let response = stream_build(context, building, line, cancel);
     Ok(BuildLines(response, PhantomData))
 }
@@ -64,8 +69,17 @@ pub(super) async fn open_context(
     mut request: JsonRequest<ContextListing>,
 ) -> ApiResult<BuildLines<MissingFiles>> {
     let ContextListing { key, entries } = request.json_exact().await?;
+    let key = match request.scope() {
+        Some(scope) => scoped::build::context_key(scope, &key),
+        None => key,
+    };
     let copy = context.builder.client_files(&key).await.map_err(unusable)?;
+    if let Some(scope) = request.scope() {
+        scoped::build::claim(scope, &copy).map_err(unusable)?;
+    }
+    let lock = exclusive_lock(&request, Some(&copy))?;
     let compared = tasks::blocking::<_, io::Error>(move || {
+        let _lock = lock;
         let bases = copy.bases();
         remove_bases(&bases)?;
         fs::create_dir(&bases)?;
@@ -99,10 +113,12 @@ pub(super) async fn receive(
     id: &str,
 ) -> ApiResult<Json<()>> {
     let copy = context.builder.open_client_files(id);
+    let lock = exclusive_lock(&request, copy.as_ref())?;
     let copy = copy.ok_or_else(|| EngineError::NotFound(format!("no context {id} is open")))?;
     let body = SyncIoBridge::new(Upload::new(request.take_body()));
     let is_delta = request.params.flag("delta");
     let unpacked = tasks::blocking::<_, io::Error>(move || {
+        let _lock = lock;
         let unpacked = if is_delta {
             unpack_files(Decoder::new(body, copy.bases())?, &copy.files())
         } else {
@@ -113,6 +129,15 @@ pub(super) async fn receive(
     });
     (unpacked.await.map_err(unusable)?).map_err(|error| bad_request(error.to_string()))?;
     Ok(Json(()))
+}
+
+/// Checks that a scope changes only its own context, and only between builds.
+fn exclusive_lock(
+    request: &ApiRequest,
+    copy: Option<&CacheMount>,
+) -> ApiResult<Option<scoped::build::ContextLock>> {
+    let lock = |scope| scoped::build::lock(scope, copy, FlockArg::LockExclusiveNonblock);
+    request.scope().map(lock).transpose()
 }
 
 /// If a client sends nothing, the bases stay until its next build, or until the copy expires.

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
+use scheduler::control_plane::CommandError;
 use scheduler::control_plane::command::{Command, DeployOptions, ExpectedService, Orphans, Reply};
 use scheduler::control_plane::host_binding::bind_ports;
 use scheduler::plan;
@@ -14,6 +15,7 @@ use wharfie_model::cluster::Secret;
 use wharfie_model::container::{NetworkMode, Protocol, PullPolicy};
 use wharfie_model::image::ImagePin;
 use wharfie_model::network::NetworkSpec;
+use wharfie_model::scope::StackScope;
 use wharfie_model::service::ServiceSpec;
 use wharfie_model::stack::Stack;
 
@@ -22,7 +24,8 @@ use super::pull_override::FilePolicies;
 use super::restored_workers::wait_for_restored_workers;
 use super::volumes::snapshots::before_update;
 use super::{
-    delivery, deploy_check, exposed_port, host_paths, image_resolution, linked_paths, login, wake,
+    delivery, deploy_check, exposed_port, host_paths, image_resolution, linked_paths, login,
+    scoped, wake,
 };
 use crate::Context;
 use crate::caller::USER_HEADER;
@@ -40,6 +43,10 @@ pub(super) struct Prepared {
     pub(super) logins: BTreeMap<String, Secret>,
     /// The images pinned by a plan, which are not resolved again.
     pins: BTreeMap<String, ImagePin>,
+    /// `None` for an administrator.
+    pub(super) scope: Option<StackScope>,
+    /// The only images that a scope may have under their names.
+    admitted_pins: BTreeMap<String, ImagePin>,
     /// As in [`DeployRequest::unbuilt`].
     pub(super) unbuilt: Vec<String>,
     /// The file's pull policies, to be restored once the images are resolved.
@@ -79,9 +86,23 @@ impl Prepared {
             commit,
             ..options
         };
+        let (scope, mut admitted_pins) = (request.scope().cloned(), BTreeMap::new());
+        if let Some(scope) = &scope {
+            scoped::copies::detach(scope, &mut stack);
+            // The leader repeats this. The checks below would tell what the hosts have.
+            scheduler::scope::check_stack(&context.state(), scope, &stack)
+                .map_err(CommandError::from)?;
+            let selected = options.dependencies.select(&stack, &options.services);
+            let admitted = scoped::images::admit_stack(
+                context, scope, &mut stack, &selected, &unbuilt, &logins,
+            );
+            admitted_pins = Box::pin(admitted).await?;
+        }
         let prepared = Self::new(context, stack, options, logins).await?;
         Ok(Self {
             pins,
+            scope,
+            admitted_pins,
             unbuilt,
             file_policies,
             ..prepared
@@ -118,6 +139,8 @@ impl Prepared {
             stack,
             logins,
             pins: BTreeMap::new(),
+            scope: None,
+            admitted_pins: BTreeMap::new(),
             unbuilt: Vec::new(),
             file_policies: FilePolicies::default(),
             warnings,
@@ -129,6 +152,9 @@ impl Prepared {
         &self,
         context: &Context,
     ) -> Result<ResolvedImages, EngineError> {
+        if self.scope.is_some() {
+            return self.resolve_admitted_images(context).await;
+        }
         if self.options.planned_base.is_some() {
             return Ok(ResolvedImages {
                 pins: self.pins.clone(),
@@ -147,6 +173,27 @@ impl Prepared {
             Baseline::Stack
         };
         image_resolution::resolve_all(context, &self.stack, &selected, &self.logins, baseline).await
+    }
+
+    /// Resolves the images of a scope. The pins of its plan could name any image, so they are only compared.
+    async fn resolve_admitted_images(
+        &self,
+        context: &Context,
+    ) -> Result<ResolvedImages, EngineError> {
+        let (stack, options) = (&self.stack, &self.options);
+        let selected = options.dependencies.select(stack, &options.services);
+        let resolved =
+            image_resolution::resolve_all(context, stack, &selected, &self.logins, Baseline::Stack);
+        let mut images = Box::pin(resolved).await?;
+        images.pins.extend(self.admitted_pins.clone());
+        let has_changed = |(key, planned): (&String, &ImagePin)| {
+            images.pins.get(key).is_some_and(|it| !it.is_same(planned))
+        };
+        if options.planned_base.is_some() && self.pins.iter().any(has_changed) {
+            let stack = stack.name.clone();
+            return Err(CommandError::PlanOutdated { stack }.into());
+        }
+        Ok(images)
     }
 
     /// Returns whether this is a `docker service scale` request, which keeps the current images
@@ -257,6 +304,7 @@ impl Prepared {
         let Self {
             stack,
             mut options,
+            scope,
             warnings: own_warnings,
             ..
         } = self;
@@ -268,7 +316,10 @@ impl Prepared {
         let mut warnings = images.warnings;
         warnings.extend(own_warnings);
         warnings.extend(context.networks.warnings_with(proxied_ports(&stack)));
-        warnings.extend(other_directory_warning(&context.state(), &stack));
+        // It would tell a scope which files this host has.
+        if scope.is_none() {
+            warnings.extend(other_directory_warning(&context.state(), &stack));
+        }
         for (name, service) in &stack.services {
             let of_service = rootless::warnings(&service.container).into_iter();
             warnings.extend(of_service.map(|warning| format!("service `{name}`: {warning}")));
@@ -283,7 +334,7 @@ impl Prepared {
         wake::before_update(context, &stack, &options).await?;
         options.snapshots = before_update::take(context, &stack, &options).await?;
         let mut notes = Vec::from_iter(options.snapshots.keys().map(|name| format!("volume {name} has a snapshot from before this update, for `wharfie rollback --with-data`")));
-        let command = Command::Deploy { stack, options };
+        let command = Command::Deploy { stack, options }.within(scope.as_ref());
         warnings.extend(plan::warnings_of(&context.state(), &name, command.clone()));
         let answer = context.command(command).await?;
         if has_routes {
@@ -364,6 +415,9 @@ fn drop_unpublished_ports(stack: &mut Stack, state: &State) -> Result<Vec<String
 /// Returns the user at the other end of the socket, e.g. `ann@node1`, or only the host if a manager
 /// forwarded the request.
 pub(crate) fn user_of(context: &Context, request: &ApiRequest) -> String {
+    if let Some(caller) = request.caller().filter(|caller| caller.scope.is_some()) {
+        return caller.name.clone();
+    }
     let state = context.state();
     let node = state.nodes.get(&context.node);
     let host = node.map_or_else(|| context.node.to_string(), |node| node.name().to_owned());

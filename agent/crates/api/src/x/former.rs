@@ -77,6 +77,10 @@ pub(super) async fn logs(
     node: &str,
     id: &str,
 ) -> ApiResult<Log> {
+    // The ID becomes part of a path, which must stay among the logs of this stack.
+    if !id.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
+        return Err(EngineError::NoSuchContainer(id.to_owned()));
+    }
     let Some(target) = proxy::node_target(context, &context.state(), &NodeId::new(node)) else {
         return host_logs(context, request, stack, id).await;
     };

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use scheduler::control_plane::command::Command;
 use scheduler::control_plane::history;
 use scheduler::plan;
 use wharfie_api_types::x::stack::{DeployRequest, DeploymentSummary, PlanAnswer};
@@ -51,6 +52,11 @@ pub(super) async fn plan(
     prepared.file_policies.restore(&mut prepared.stack);
     prepared.options.pins = images.pins.clone();
     let state = context.state();
+    if let Some(scope) = &prepared.scope {
+        let (stack, options) = (prepared.stack.clone(), prepared.options.clone());
+        let command = Command::Deploy { stack, options }.within(Some(scope));
+        plan::command(&state, name, command, state.at)?;
+    }
     let plan = plan::deployment(&state, prepared.stack.clone(), prepared.options, state.at)
         .map_err(EngineError::from)?;
     Ok(Json(PlanAnswer {

@@ -30,8 +30,8 @@ pub(crate) async fn stack(
     dispatch! { endpoint, request;
         E::List => super::list(&context),
         E::Deploy { name } => deploy::deploy(&context, request, name).await,
-        E::Status { name } => Ok(Json(watch::stack_status(&context, &context.state(), name).await)),
-        E::Watch { name } => Ok(watch::watch(context.clone(), name)),
+        E::Status { name } => Ok(watch::status(&context, &request, name).await),
+        E::Watch { name } => Ok(watch::watch(context.clone(), &request, name)),
         E::Why { name, service } => super::why(&context, name, service).await,
         E::Deployments { name } => plan::deployments(&context, name),
         E::Down { name } => stack_actions::down(&context, request, name).await,

@@ -78,7 +78,7 @@ pub(super) async fn run_action(
     let body = read_current(context, &mut request, name).await?;
     let mut warnings = outdated_copies(&context.state(), name, &body);
     warnings.extend(outdated_contents(&context.state(), name, &body));
-    let command = command(name, action, body, by)?;
+    let command = command(name, action, body, by)?.within(request.scope());
     if matches!(action, Action::RollBack | Action::AbortRollout) {
         warnings.extend(plan::warnings_of(&context.state(), name, command.clone()));
     }
@@ -144,6 +144,7 @@ pub(super) async fn plan_action(
 ) -> ApiResult<Json<PlanAnswer>> {
     let by = user_of(context, &request);
     let command = command(name, action, request.json().await?, by)?;
+    let command = command.within(request.scope());
     let state = context.state();
     let plan = plan::command(&state, name, command, state.at)?;
     Ok(Json(PlanAnswer {
@@ -237,6 +238,9 @@ async fn execute(
 ) -> ApiResult<Json<Accepted>> {
     let rolled_back = match &command {
         Command::RollBack { stack, .. } => Some(stack.clone()),
+        Command::Scoped { scope, command } if matches!(**command, Command::RollBack { .. }) => {
+            Some(scope.stack.clone())
+        }
         _ => None,
     };
     let answer = context.command(command).await?;

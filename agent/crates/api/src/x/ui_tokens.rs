@@ -1,5 +1,7 @@
 //! `/x/ui/tokens`: tokens that users log in to the web UI with and that programs use to read the
-//! API.
+//! API or to deploy one stack.
+
+use std::time::Duration;
 
 use scheduler::control_plane::command::Command;
 use wharfie_api_types::x::ui::{CreatedUiToken, NewUiToken, UiTokenView};
@@ -18,13 +20,26 @@ pub(super) async fn create(
     context: &Context,
     mut request: JsonRequest<NewUiToken>,
 ) -> ApiResult<Created<CreatedUiToken>> {
-    let NewUiToken { name, is_read_only } = request.json().await?;
+    let NewUiToken {
+        name,
+        is_read_only,
+        scope,
+        lifetime_seconds,
+    } = request.json().await?;
     check_name(&name)?;
+    if let Some(scope) = &scope {
+        (scope.check()).map_err(|error| bad_request(error.to_string()))?;
+        if is_read_only {
+            return Err(bad_request("a token for a stack cannot be read-only"));
+        }
+    }
     let token = new_secret().reveal().to_owned();
     let command = Command::CreateUiToken {
         name,
         digest: digest_of(&token),
         is_read_only,
+        scope,
+        lifetime: lifetime_seconds.map(Duration::from_secs),
         session_key: new_secret(),
     };
     context.command(command).await?;
@@ -36,7 +51,9 @@ pub(super) fn list(context: &Context) -> ApiResult<Json<Vec<UiTokenView>>> {
     let rows = access.tokens.iter().map(|(name, token)| UiTokenView {
         name: name.clone(),
         is_read_only: token.is_read_only,
+        scope: token.scope.clone(),
         created_at: token.created_at,
+        expires_at: token.expires_at,
     });
     Ok(Json(rows.collect::<Vec<_>>()))
 }

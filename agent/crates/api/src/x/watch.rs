@@ -11,13 +11,15 @@ use std::time::Duration;
 use scheduler::state::State;
 use scheduler::status::{self, StackStatus};
 use tokio::time::{Instant, sleep_until};
+use wharfie_model::scope::StackScope;
 use wharfie_sys::tasks;
 
 use crate::Context;
 
 pub(super) use self::node_activity::host_activity;
 use self::node_activity::{RemoteActivity, add_activity};
-use crate::endpoint::body::Lines;
+use crate::endpoint::body::{Json, Lines};
+use crate::request::ApiRequest;
 use crate::typed::{self, LineSender};
 
 /// Changes within this interval are coalesced into one line.
@@ -34,21 +36,47 @@ const PULL_INTERVAL: Duration = Duration::from_millis(100);
 const REVISION_INTERVAL: Duration = Duration::from_millis(250);
 
 /// `GET /x/stacks/{name}/watch`
-pub(super) fn watch(context: Arc<Context>, name: &str) -> Lines<StackStatus> {
+pub(super) fn watch(context: Arc<Context>, request: &ApiRequest, name: &str) -> Lines<StackStatus> {
     let (body_tx, response) = typed::lines();
-    tasks::spawn(send_changes(context, name.to_owned(), body_tx));
+    let scope = request.scope().cloned();
+    tasks::spawn(send_changes(context, name.to_owned(), scope, body_tx));
     response
 }
 
+/// `GET /x/stacks/{name}`
+pub(super) async fn status(
+    context: &Context,
+    request: &ApiRequest,
+    name: &str,
+) -> Json<StackStatus> {
+    let mut status = stack_status(context, &context.state(), name).await;
+    if request.scope().is_some() {
+        hide_other_stacks(&mut status);
+    }
+    Json(status)
+}
+
+/// Nodes report their pulls and removals for all stacks together.
+fn hide_other_stacks(status: &mut StackStatus) {
+    let services = &status.services;
+    (status.pulls).retain(|pull| services.iter().any(|service| service.image == pull.image));
+    status.removing_networks.clear();
+}
+
 /// Returns a stack's committed status plus this node's current activity for it.
-pub(super) async fn stack_status(context: &Context, state: &State, name: &str) -> StackStatus {
+async fn stack_status(context: &Context, state: &State, name: &str) -> StackStatus {
     let mut status = status::of(state, name);
     let activity = node_activity::of_this_node(context, state, name).await;
     add_activity(activity, &mut status);
     status
 }
 
-async fn send_changes(context: Arc<Context>, name: String, body_tx: LineSender<StackStatus>) {
+async fn send_changes(
+    context: Arc<Context>,
+    name: String,
+    scope: Option<StackScope>,
+    body_tx: LineSender<StackStatus>,
+) {
     let mut states = context.watch();
     let mut operation_errors = context.operation_errors.clone();
     let mut raft_status = context.manager.raft_status();
@@ -58,6 +86,9 @@ async fn send_changes(context: Arc<Context>, name: String, body_tx: LineSender<S
         let state = states.borrow_and_update().clone();
         let mut status = stack_status(&context, &state, &name).await;
         remote_activity.add_to(&state, &mut status);
+        if scope.is_some() {
+            hide_other_stacks(&mut status);
+        }
         let suspects = raft_status.borrow_and_update().suspects.clone();
         remote_activity.add_unresponsive_nodes(&state, &suspects, &mut status);
         status.has_down_nodes |= !suspects.is_empty();

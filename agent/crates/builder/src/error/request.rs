@@ -13,6 +13,12 @@ pub enum RequestError {
     CacheName { name: String, cause: ReferenceError },
     #[error("invalid platform: {0}")]
     BasePlatform(String),
+    #[error("a build that is limited to a stack cannot use {0}, unless its Dockerfile names it")]
+    Unnamed(String),
+    #[error(
+        "a build that is limited to a stack cannot fetch submodules: add ?submodules=false to {0}"
+    )]
+    Submodules(String),
     #[error("the build has no platform")]
     NoPlatform,
     #[error("invalid SOURCE_DATE_EPOCH: {0}: expected seconds since 1970")]
