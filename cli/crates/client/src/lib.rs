@@ -48,7 +48,7 @@ use tokio::net::{TcpStream, UnixStream};
 use wharfie_api_types::docker::ErrorResponse;
 use wharfie_api_types::header::CONFIRM_END_HEADER;
 use wharfie_api_types::header::OWN_USER_AGENT;
-use wharfie_api_types::header::STALE_HEADER;
+use wharfie_api_types::header::{SCOPE_HEADER, STALE_HEADER};
 use wharfie_output as output;
 use wharfie_sys::error_chain::ErrorChain;
 use wharfie_sys::tls_files::ClientProof;
@@ -157,6 +157,9 @@ impl ApiError {
             Endpoint::Ssh(_) => {
                 "Check that `ssh HOST wharfie version` works: it requires key-based login, and `wharfie` in the remote PATH.".to_owned()
             }
+            Endpoint::Https { .. } => {
+                "The manager needs the `ui` setting, and WHARFIE_TOKEN must be set. To trust a private certificate, pass its file or its CA's with --tlscacert.".to_owned()
+            }
             Endpoint::Tls { .. } if cause.kind() == io::ErrorKind::InvalidInput => {
                 "Specify the files with --tlscacert, --tlscert and --tlskey, or their directory in DOCKER_CERT_PATH.".to_owned()
             }
@@ -179,10 +182,18 @@ pub enum Endpoint {
         address: String,
         files: TlsFiles,
     },
+    /// `https://HOST[:PORT]`: the address of a manager's web UI, which accepts a token.
+    Https {
+        address: String,
+        /// The certificates to trust instead of the system's.
+        ca: Option<PathBuf>,
+    },
 }
 
 #[derive(Debug, Error)]
-#[error("invalid node address `{0}`: use unix:///PATH, ssh://USER@HOST or tcp://HOST[:PORT]")]
+#[error(
+    "invalid node address `{0}`: use unix:///PATH, ssh://USER@HOST, tcp://HOST[:PORT] or https://HOST[:PORT]"
+)]
 pub struct EndpointError(String);
 
 impl FromStr for Endpoint {
@@ -198,6 +209,11 @@ impl FromStr for Endpoint {
         if let Some(address) = text.strip_prefix("ssh://").and_then(SshAddress::parse) {
             return Ok(Self::Ssh(address));
         }
+        let https = (text.strip_prefix("https://")).map(|rest| rest.trim_end_matches('/'));
+        if let Some(address) = https.filter(|it| !it.is_empty() && !it.contains(['/', '@'])) {
+            let address = address.to_owned();
+            return Ok(Self::Https { address, ca: None });
+        }
         match text.strip_prefix("tcp://") {
             Some(address) if !address.is_empty() => Ok(Self::Tcp(address.to_owned())),
             _ => Err(EndpointError(text.to_owned())),
@@ -208,6 +224,7 @@ impl FromStr for Endpoint {
 /// Default ports for an address that has none, as in Docker.
 const PLAIN_PORT: u16 = 2375;
 pub const TLS_PORT: u16 = 2376;
+const HTTPS_PORT: u16 = 443;
 
 /// Appends `port` to the address, unless it already has a port.
 pub fn with_port(address: &str, port: u16) -> String {
@@ -225,6 +242,7 @@ impl std::fmt::Display for Endpoint {
         match self {
             Self::Unix(path) => write!(f, "unix://{}", path.display()),
             Self::Ssh(address) => write!(f, "ssh://{address}"),
+            Self::Https { address, .. } => write!(f, "https://{address}"),
             Self::Tcp(address) | Self::Tls { address, .. } => write!(f, "tcp://{address}"),
         }
     }
@@ -282,6 +300,15 @@ impl Client {
             },
             error => error,
         })
+    }
+
+    /// Returns whether the node reads files at this client's paths. It does not for a client that is limited to a stack.
+    pub async fn shares_files(&self) -> Result<bool, ApiError> {
+        let Endpoint::Unix(_) = &self.endpoint else {
+            return Ok(false);
+        };
+        let response = self.fetch(Method::GET, "/_ping").await?;
+        Ok(!response.headers().contains_key(SCOPE_HEADER))
     }
 
     pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ApiError> {
@@ -494,6 +521,14 @@ impl Client {
             Endpoint::Tcp(address) => TcpStream::connect(with_port(address, PLAIN_PORT))
                 .await
                 .map(|stream| Box::new(stream) as _),
+            Endpoint::Https { .. } if token().is_none() => {
+                Err(io::Error::other("WHARFIE_TOKEN is not set"))
+            }
+            Endpoint::Https { address, ca } => {
+                let address = with_port(address, HTTPS_PORT);
+                let connected = tls::connect_with_token(ca.as_deref(), &address).await;
+                connected.map(|stream| Box::new(stream) as _)
+            }
             Endpoint::Tls { address, files } => {
                 let proof = token().map_or(ClientProof::Certificate, |_| ClientProof::Token);
                 let connected = tls::connect(files, address, proof).await;
@@ -561,7 +596,7 @@ impl Client {
     }
 }
 
-/// Returns the header for a read-only address, if `WHARFIE_TOKEN` is set.
+/// Returns the header for an address that takes a token, if `WHARFIE_TOKEN` is set.
 fn token() -> Option<HeaderValue> {
     let token = std::env::var("WHARFIE_TOKEN")
         .ok()

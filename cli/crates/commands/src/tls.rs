@@ -44,6 +44,10 @@ impl TlsArgs {
                 address: with_port(&address, TLS_PORT),
                 files: self.files(),
             },
+            Endpoint::Https { address, ca } => Endpoint::Https {
+                address,
+                ca: self.tlscacert.clone().or(ca),
+            },
             endpoint => endpoint,
         }
     }

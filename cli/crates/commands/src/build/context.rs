@@ -19,7 +19,7 @@ use wharfie_api_types::x::build::{
 use wharfie_build_input::BuildRequest;
 use wharfie_build_input::context_delta::Encoder;
 use wharfie_build_input::list_context;
-use wharfie_client::{Client, Endpoint, JsonLines, body_of};
+use wharfie_client::{Client, JsonLines, body_of};
 use wharfie_dockerfile::ignore::Patterns;
 use wharfie_model::quantity::plural;
 use wharfie_model::sha256::Sha256;
@@ -53,7 +53,7 @@ impl SentContexts {
         client: &Client,
         mut request: BuildRequest,
     ) -> Result<BuildRequest, CliError> {
-        if matches!(client.endpoint(), Endpoint::Unix(_)) {
+        if client.shares_files().await? {
             return Ok(request);
         }
         if let Some((_, socket)) = request.ssh.iter().next() {

@@ -248,6 +248,10 @@ impl Args {
                     )
                     .hint("Access to the API is root access: add `--tlsverify` with `--tlscacert`, `--tlscert` and `--tlskey`, or use ssh."));
                 }
+                Endpoint::Https { .. } => {
+                    return Err(CliError::new("a node cannot listen on an https address")
+                        .hint("Clients with a token connect to the address in the `ui` setting."));
+                }
                 Endpoint::Ssh(_) => {
                     return Err(CliError::new("a node cannot listen on an ssh address").hint(
                         "Clients can connect with `-H ssh://USER@HOST`, which needs no configuration on the node.",

@@ -29,7 +29,11 @@ enum Command {
     /// Proxy the stdio stream to the node's socket; run on the remote host by
     /// `wharfie -H ssh://HOST`
     #[command(hide = true)]
-    DialStdio,
+    DialStdio {
+        /// Limit the connection to what this token may do, for `command=` in authorized_keys
+        #[arg(long, value_name = "NAME")]
+        token: Option<String>,
+    },
     /// Remove unused data
     Prune {
         /// Remove all unused images, not just dangling ones
@@ -49,7 +53,7 @@ impl Args {
             Command::Df(args) => args.run(context).await,
             Command::Events(args) => args.run(context).await,
             Command::Info(args) => args.run(context).await,
-            Command::DialStdio => dial_stdio::run(context).await,
+            Command::DialStdio { token } => dial_stdio::run(context, token.as_deref()).await,
             Command::Prune {
                 all,
                 volumes,
