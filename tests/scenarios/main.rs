@@ -99,6 +99,7 @@ mod snapshots;
 mod source_ranges;
 mod sources;
 mod spread;
+mod stack_tokens;
 mod storage;
 mod stuck_removals;
 mod swarm;

@@ -8,6 +8,7 @@ use super::site::{IDLE_WORKER, MANAGER, Session, Site, WORKER};
 use super::table::{Outcome, Table, markdown, row};
 
 const POLICIES: &str = include_str!("../../../agent/crates/api/src/endpoint/policies.txt");
+const SCOPED: &str = include_str!("../../../agent/crates/api/src/endpoint/scoped.txt");
 
 /// These take no input that could make them harmless. Clients that may use them send them to the idle worker.
 const DISRUPTIVE: [&str; 2] = ["POST /x/cluster/recover", "POST /x/host/shutdown"];
@@ -17,6 +18,8 @@ enum Level {
     Nothing,
     Public,
     Token,
+    Stack,
+    OtherStack,
     ReadOnlySession,
     Session,
     Manager,
@@ -24,9 +27,10 @@ enum Level {
 }
 
 /// The columns of the endpoint table.
-const LEVELS: [Level; 5] = [
+const LEVELS: [Level; 6] = [
     Level::Public,
     Level::Token,
+    Level::Stack,
     Level::ReadOnlySession,
     Level::Session,
     Level::Manager,
@@ -48,12 +52,19 @@ const CLIENTS: &[(&str, &str, Level, Connect)] = &[
         |site, node| site.https(node, 2376).with("cert", site.identity(MANAGER))),
     ("Read-only socket", "A token, read-only or not", Level::Token,
         |site, _| read_only_socket(site).bearer(&site.token)),
+    ("Read-only socket", "A stack token", Level::Nothing, |site, _| read_only_socket(site).bearer(&site.stack_token)),
     ("Read-only socket", "No token", Level::Nothing, |site, _| read_only_socket(site)),
     ("Read-only socket", "A session", Level::Nothing, |site, _| session(site).at(read_only_socket(site))),
     ("Web UI port", "Nothing", Level::Public, |site, _| site.web_ui()),
     ("Web UI port", "A token", Level::Token, |site, _| site.web_ui().bearer(&site.token)),
     ("Web UI port", "A read-only token, and an API version in the path", Level::Token,
         |site, _| site.web_ui().bearer(&site.read_only_token).below("/v1.44")),
+    ("Web UI port", "A stack token", Level::Stack, |site, _| site.web_ui().bearer(&site.stack_token)),
+    ("Web UI port", "The token of another stack, and the name of the right one", Level::OtherStack,
+        |site, _| site.web_ui().bearer(&site.other_stack_token).with("header", "wharfie-token: ci")),
+    ("Web UI port", "A token that has expired", Level::Nothing, |site, _| site.web_ui().bearer(&site.expired_token)),
+    ("Web UI port", "A stack token that has expired", Level::Nothing,
+        |site, _| site.web_ui().bearer(&site.expired_stack_token)),
     ("Web UI port", "A token that was removed", Level::Nothing, |site, _| site.web_ui().bearer(&site.removed_token)),
     ("Web UI port", "A session", Level::Session, |site, _| session(site).at(site.web_ui())),
     ("Web UI port", "The session of a read-only token", Level::ReadOnlySession,
@@ -167,6 +178,8 @@ impl Level {
             Self::Nothing => "None",
             Self::Public => "Public",
             Self::Token => "Token",
+            Self::Stack => "Stack",
+            Self::OtherStack => "Stack, for its own stack only",
             Self::ReadOnlySession => "Read-only session",
             Self::Session => "Session",
             Self::Manager => "Manager",
@@ -179,6 +192,10 @@ impl Level {
             Self::Nothing => false,
             Self::Public => endpoint.session == "Public",
             Self::Token => endpoint.token == "Allow",
+            Self::Stack => SCOPED.lines().any(|line| line == endpoint.line),
+            Self::OtherStack => {
+                Self::Stack.includes(endpoint) && !endpoint.line.contains("/x/stacks/")
+            }
             Self::ReadOnlySession => matches!(endpoint.session, "Public" | "Read"),
             Self::Session => matches!(endpoint.session, "Public" | "Read" | "Change"),
             Self::Manager => endpoint.peer == "Allow",
@@ -211,6 +228,9 @@ fn judge(response: &Response) -> Outcome {
         403 if says("requests from web pages") || says("content-length") => {
             Outcome::Refused(evidence)
         }
+        // A scope excludes the endpoint or the stack, as opposed to an object that the request names.
+        403 if says("and excludes `") || says("and excludes stack") => Outcome::Refused(evidence),
+        401 if says("has expired") || says("content-length") => Outcome::Refused(evidence),
         404 if says("page not found") => Outcome::Unclear(evidence),
         _ if response.is_from_api => Outcome::Allowed(evidence),
         401 | 403 | 404 | 421 => Outcome::Refused(evidence),

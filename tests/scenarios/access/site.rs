@@ -47,6 +47,11 @@ pub(super) struct Site {
     /// API tokens.
     pub(super) token: String,
     pub(super) read_only_token: String,
+    /// For the stack `absent`, which harmless requests name.
+    pub(super) stack_token: String,
+    pub(super) other_stack_token: String,
+    pub(super) expired_token: String,
+    pub(super) expired_stack_token: String,
     pub(super) removed_token: String,
     pub(super) removed_session: Session,
     /// The token in the link that `wharfie ui` printed.
@@ -72,6 +77,10 @@ impl Site {
             commands: Vec::new(),
             token: create("ann"),
             read_only_token: create("--read-only eve"),
+            stack_token: create("--stack absent --expires 90d ci"),
+            other_stack_token: create("--stack other other-ci"),
+            expired_token: create("--expires 1s old"),
+            expired_stack_token: create("--stack absent --expires 1s old-ci"),
             removed_token: create("bob"),
             removed_session: Session::default(),
             link_token: String::new(),

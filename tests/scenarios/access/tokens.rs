@@ -20,6 +20,8 @@ pub(super) fn table() -> Table<Token, Use> {
         actors: vec![
             ("API token", |site| site.token.clone()),
             ("Read-only token", |site| site.read_only_token.clone()),
+            ("Stack token", |site| site.stack_token.clone()),
+            ("Expired token", |site| site.expired_token.clone()),
             ("Failover ticket", ticket),
             ("Rotated join token", rotated_token),
             ("Worker token", |site| site.join_token("worker")),
@@ -27,16 +29,20 @@ pub(super) fn table() -> Table<Token, Use> {
             ("Registry password", |_| "secret".to_owned()),
         ],
         rows: vec![
-            row("Read the API", "yes yes no no no no no", |site, token| {
-                judge(&site.web_ui().bearer(token).send(&Request::new("GET /version")))
+            row("Read the API", "yes yes no no no no no no no", |site, token| {
+                judge(&site.web_ui().bearer(token).send(&Request::new("GET /info")))
             }),
-            row("Log in to the web UI", "yes yes yes no no no no", |site, token| {
+            row("Plan a deployment of its stack", "no no yes no no no no no no", |site, token| {
+                let plan = Request::new("POST /x/stacks/absent/plan").with_body(json!({ "stack": { "name": "absent" } }));
+                judge(&site.web_ui().bearer(token).send(&plan))
+            }),
+            row("Log in to the web UI", "yes yes no no yes no no no no", |site, token| {
                 let login = Request::new("POST /ui/session").with_body(json!({ "token": token }));
                 judge(&site.web_ui().send(&login))
             }),
-            row("Join as a worker", "no no no no yes no no", |site, token| join_as(site, token, "worker")),
-            row("Join as a manager", "no no no no no yes no", |site, token| join_as(site, token, "manager")),
-            row("Log in to the registry", "no no no no no no yes", |site, token| {
+            row("Join as a worker", "no no no no no no yes no no", |site, token| join_as(site, token, "worker")),
+            row("Join as a manager", "no no no no no no no yes no", |site, token| join_as(site, token, "manager")),
+            row("Log in to the registry", "no no no no no no no no yes", |site, token| {
                 let registry = site.https(MANAGER, 5000).with("user", format!("anna:{token}"));
                 judge(&registry.send(&Request::new("GET /v2/")))
             }),
