@@ -154,8 +154,9 @@ impl ApiError {
             Endpoint::Unix(_) => {
                 format!("Start it with `wharfie agent --host {endpoint}`, or select another node with --host or WHARFIE_HOST.")
             }
-            Endpoint::Ssh(_) => {
-                "Check that `ssh HOST wharfie version` works: it requires key-based login, and `wharfie` in the remote PATH.".to_owned()
+            Endpoint::Ssh(address) => {
+                let error: &ssh::SshError = cause.get_ref()?.downcast_ref()?;
+                error.hint(address)
             }
             Endpoint::Https { .. } => {
                 "The manager needs the `ui` setting, and WHARFIE_TOKEN must be set. To trust a private certificate, pass its file or its CA's with --tlscacert.".to_owned()
@@ -288,18 +289,7 @@ impl Client {
 
     /// Checks whether a node is listening.
     pub async fn probe(&self) -> Result<(), ApiError> {
-        let Endpoint::Ssh(_) = &self.endpoint else {
-            return self.open().await.map(drop);
-        };
-        // ssh(1) prints its own error message and exits.
-        let answer = self.call(Method::GET, "/_ping").await;
-        answer.map_err(|error| match error {
-            ApiError::Broken(_) => ApiError::Unreachable {
-                endpoint: self.endpoint.clone(),
-                cause: io::Error::other("ssh exited"),
-            },
-            error => error,
-        })
+        self.open().await.map(drop)
     }
 
     /// Returns whether the node reads files at this client's paths. It does not for a client that is limited to a stack.
@@ -517,7 +507,10 @@ impl Client {
             Endpoint::Unix(path) => UnixStream::connect(path)
                 .await
                 .map(|stream| Box::new(stream) as _),
-            Endpoint::Ssh(address) => address.open().map(|stream| Box::new(stream) as _),
+            Endpoint::Ssh(address) => ssh::Session::open(address)
+                .await
+                .map(|stream| Box::new(stream) as _)
+                .map_err(io::Error::other),
             Endpoint::Tcp(address) => TcpStream::connect(with_port(address, PLAIN_PORT))
                 .await
                 .map(|stream| Box::new(stream) as _),
