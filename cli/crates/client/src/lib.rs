@@ -61,11 +61,13 @@ mod demux;
 mod dry_run;
 mod lines;
 pub mod node;
+mod notice;
 mod ssh;
 mod tls;
 
 pub use demux::{Demultiplexer, Framing, StdStream};
 pub use lines::{ByteLines, JsonLines};
+pub use notice::Notice;
 pub use ssh::SshAddress;
 
 /// A connection upgraded from HTTP to a raw bidirectional stream.
@@ -258,6 +260,7 @@ pub struct Client {
     endpoint: Endpoint,
     is_dry_run: bool,
     is_verbose: bool,
+    notice: Option<Notice>,
 }
 
 impl Client {
@@ -267,6 +270,7 @@ impl Client {
             endpoint,
             is_dry_run: false,
             is_verbose: false,
+            notice: None,
         }
     }
 
@@ -277,6 +281,11 @@ impl Client {
             is_verbose,
             ..self
         }
+    }
+
+    /// Prints the notice before the first request that changes anything.
+    pub fn with_notice(self, notice: Option<Notice>) -> Self {
+        Self { notice, ..self }
     }
 
     pub fn is_dry_run(&self) -> bool {
@@ -536,10 +545,15 @@ impl Client {
 
     /// Sends a request on a new connection. An error status becomes an [`ApiError::Refused`].
     async fn exchange(&self, request: Request<Body>) -> Result<Response<Incoming>, ApiError> {
-        if self.is_dry_run {
+        if self.is_dry_run || self.notice.is_some() {
             let (target, body) = (request.uri().to_string(), request.extensions().get());
             if let Some(change) = Change::of(request.method(), &target, body) {
-                return Err(change.report(self).await);
+                if let Some(notice) = &self.notice {
+                    notice.print();
+                }
+                if self.is_dry_run {
+                    return Err(change.report(self).await);
+                }
             }
         }
         self.transmit(request).await

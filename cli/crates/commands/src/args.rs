@@ -77,6 +77,9 @@ pub(crate) struct Global {
     /// Allow `-f oci://…` and `publish` to access this registry without TLS; may be repeated
     #[arg(long = "insecure-registry", hide = true, value_name = "REGISTRY")]
     pub(crate) insecure_registries: Vec<String>,
+    /// Name of the context to use [default: `WHARFIE_CONTEXT`, or the current context]
+    #[arg(short, long, value_name = "CONTEXT")]
+    pub(crate) context: Option<String>,
     /// Daemon socket to connect to [default: unix:///run/wharfie/wharfie.sock, started on demand]
     #[arg(
         short = 'H',

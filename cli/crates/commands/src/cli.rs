@@ -8,6 +8,7 @@ use std::ffi::OsString;
 
 use clap::builder::BoolishValueParser;
 use clap::error::ErrorKind;
+use clap::parser::ValueSource;
 use clap::{ArgAction, CommandFactory, FromArgMatches, Parser};
 
 use crate::args::Global;
@@ -59,6 +60,12 @@ impl Cli {
         let command = || with_defaults(Self::command(), variables);
         let parse = |command: clap::Command| {
             let mut matches = command.try_get_matches_from(args)?;
+            // `conflicts_with` would also reject WHARFIE_HOST, which `--context` overrides.
+            let is_given = |id: &str| matches.value_source(id) == Some(ValueSource::CommandLine);
+            if is_given("host") && is_given("context") {
+                let message = "conflicting options: either specify --host or --context, not both\n";
+                return Err(clap::Error::raw(ErrorKind::ArgumentConflict, message));
+            }
             Self::from_arg_matches_mut(&mut matches)
         };
         let refused = match parse(command()) {

@@ -20,6 +20,7 @@ mod commit;
 mod completion;
 mod config;
 mod container;
+mod context;
 mod cp;
 mod create;
 mod dashboard;
@@ -129,6 +130,7 @@ pub(crate) enum Command {
     Image(image::Args),
     Builder(builder::Args),
     Container(container::Args),
+    Context(context::Args),
     Ingress(ingress::Args),
     Plugin(plugin::Args),
     Repository(repository::Args),
@@ -204,6 +206,7 @@ impl Command {
             Self::Ui(args) => args.run(context, daemon).await,
             Self::Image(args) => args.run(context).await,
             Self::Container(args) => args.run(context).await,
+            Self::Context(args) => args.run(context),
             Self::Ingress(args) => args.run(context).await,
             Self::Plugin(args) => args.run(context).await,
             Self::Repository(args) => args.run(context).await,

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`cli`], [`args`], [`tls`], [`commands`] | parses the command line; each command has a file |
 //! | [`project`] | finds the Compose files, variables and name of a project |
+//! | [`contexts`] | stores contexts, and decides which cluster a command goes to |
 //! | [`docker`], [`nodes`], [`download`] | requests that several commands send to the node |
 //! | [`plan`], [`deploy`], [`converge`], [`progress`] | previews a change, requests it, waits until it is done, shows its progress |
 //! | [`build`], [`docker_config`] | builds images, and stores registry logins |
@@ -32,6 +33,7 @@ mod backup;
 mod build;
 mod cli;
 mod commands;
+mod contexts;
 mod converge;
 mod daemon;
 mod deploy;

@@ -6,8 +6,10 @@
 //! --profile │ COMPOSE_PROFILES ───────────┘
 //! ```
 //!
-//! A command about existing containers (`ps`, `logs`, `down`) needs only the name, and reads no file with
-//! `-p NAME`.
+//! A command about existing containers (`ps`, `logs`, `down`) needs only the name, and with `-p NAME` reads
+//! the files only for their context.
+
+mod destination;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -20,8 +22,8 @@ use anyhow::Context as _;
 use scheduler::control_plane::command::Dependencies;
 use wharfie_client::{ApiError, Client, Endpoint, node};
 use wharfie_compose::{
-    FetchError, Files, Lints, LoadOptions, Project, Purpose, Remote, Resources, Source, Steps,
-    discover, dotenv, render_warnings,
+    FetchError, FileContext, Files, Lints, LoadOptions, Project, Purpose, Remote, Resources,
+    Source, Steps, discover, dotenv, render_warnings,
 };
 use wharfie_compose_files::disk::{self, Disk};
 use wharfie_compose_files::remote;
@@ -30,6 +32,7 @@ use wharfie_syntax::diagnostic::Color;
 use wharfie_syntax::diagnostic::Diagnostic;
 use wharfie_syntax::source_url::redact_urls;
 
+use self::destination::Destination;
 use crate::args::{Ansi, Global, ProgressMode};
 use crate::error::CliError;
 use crate::progress::Progress;
@@ -42,6 +45,9 @@ pub(crate) struct Context {
     environment: BTreeMap<String, String>,
     directory: PathBuf,
     disk: Disk,
+    /// The context that the Compose files name, once they have been loaded.
+    file_context: OnceLock<FileContext>,
+    destination: OnceLock<Destination>,
     /// The Compose file from standard input, cached because a command may load its project twice
     /// but can read it only once.
     stdin: OnceLock<String>,
@@ -202,6 +208,8 @@ impl Context {
         let mut context = Self {
             global,
             disk: Disk::new(BTreeMap::new(), Vec::new()),
+            file_context: OnceLock::new(),
+            destination: OnceLock::new(),
             environment,
             directory,
             stdin: OnceLock::new(),
@@ -233,6 +241,7 @@ impl Context {
 
     /// Creates the progress output in the selected mode. `title` is the first word of its header.
     pub(crate) fn progress(&self, title: &'static str) -> Progress {
+        self.announce();
         Progress::new(self.global.progress, title, self.error_color())
     }
 
@@ -249,12 +258,6 @@ impl Context {
         self.global.progress == ProgressMode::Quiet
     }
 
-    /// Returns the address of the node's API.
-    pub(crate) fn endpoint(&self) -> Endpoint {
-        let host = self.global.host.clone();
-        host.map_or_else(|| self.own_endpoint(), |host| self.secure(host))
-    }
-
     /// Applies the TLS options to another node's address.
     pub(crate) fn secure(&self, endpoint: Endpoint) -> Endpoint {
         self.global.tls.secure(endpoint)
@@ -268,7 +271,7 @@ impl Context {
 
     /// Returns the address of the local node. Only the local node is started on demand, and may be
     /// absent. A node named with `-H` or `WHARFIE_HOST` must be running.
-    fn own_endpoint(&self) -> Endpoint {
+    pub(crate) fn own_endpoint(&self) -> Endpoint {
         let moved = self.environment.get("WHARFIE_EXEC_ROOT");
         let exec_root = moved.map_or_else(|| NodePaths::for_commands().exec_root, PathBuf::from);
         Endpoint::Unix(exec_root.join(SOCKET))
@@ -290,10 +293,13 @@ impl Context {
     /// Connects to the node, starting the local node if it is not running. A dry run does not set
     /// up a node on a host that never had one.
     pub(crate) async fn node(&self) -> Result<Client, CliError> {
-        if self.global.dry_run {
-            return self.client().await;
-        }
-        self.started_node().await
+        let client = if self.global.dry_run {
+            self.client().await?
+        } else {
+            self.started_node().await?
+        };
+        self.announce();
+        Ok(client)
     }
 
     /// Like [`Self::node`], but starts the node even in a dry run.
@@ -315,14 +321,16 @@ impl Context {
 
     /// Like [`Self::existing_node`], but without a node the first request fails with the reason.
     pub(crate) async fn client(&self) -> Result<Client, CliError> {
-        let client = self.existing_node().await?;
-        Ok(client.unwrap_or_else(|| self.connect(self.endpoint())))
+        match self.existing_node().await? {
+            Some(client) => Ok(client),
+            None => self.selected_client().await,
+        }
     }
 
     /// Connects to the node, or returns `None` if the local node is not running. Any other node
     /// must respond.
     async fn answering_node(&self) -> Result<Option<Client>, CliError> {
-        let client = self.connect(self.endpoint());
+        let client = self.selected_client().await?;
         match client.probe().await {
             Ok(()) => Ok(Some(client)),
             Err(ApiError::Unreachable { cause, .. })
@@ -336,7 +344,7 @@ impl Context {
 
     /// Starts the local node, through systemd if it is installed as a service.
     async fn start_node(&self) -> Result<Client, CliError> {
-        let client = self.connect(self.own_endpoint());
+        let client = self.selected_client().await?;
         // The service uses the default directories.
         let is_moved = ["WHARFIE_DATA_ROOT", "WHARFIE_EXEC_ROOT"]
             .iter()
@@ -403,6 +411,7 @@ impl Context {
             output::note(failure.render(color));
             CliError::silent(1)
         })?;
+        self.follow_file(project.context.as_ref())?;
         if !project.warnings.is_empty() && !self.is_quiet() {
             match warnings {
                 Warnings::Shown => output::note(render_warnings(&project.warnings, color)),
@@ -426,7 +435,9 @@ impl Context {
     /// Loads the project for `up`, and warns about likely mistakes, because users run `up` rather
     /// than `check`.
     pub(crate) fn load_for_up(&self, selection: ServiceSelection<'_>) -> Result<Project, CliError> {
-        let is_local = matches!(self.endpoint(), Endpoint::Unix(_));
+        // The load below reports the errors in the files, and connecting reports the others.
+        let endpoint = self.look_for_file_context().and_then(|()| self.endpoint());
+        let is_local = matches!(endpoint, Ok(Endpoint::Unix(_)));
         let steps = Steps {
             // Only the node's own host can tell which files exist.
             lint_for_up: is_local,
@@ -451,13 +462,7 @@ impl Context {
         &self,
         selection: ServiceSelection<'_>,
     ) -> Result<Project, CliError> {
-        let steps = Steps {
-            purpose: Purpose::Name,
-            resolve_environment: false,
-            check_consistency: false,
-            ..Steps::default()
-        };
-        self.load(selection, steps, Warnings::Hidden)
+        self.load(selection, name_steps(), Warnings::Hidden)
     }
 
     /// Returns the digest of the secrets and configs of each service that has some. There is nothing
@@ -492,14 +497,15 @@ impl Context {
         remote::is_of_artifact(directory, &self.environment)
     }
 
-    /// Returns the names in the project. With `-p` and without `-f`, no file is read and only the
-    /// project's name is known.
+    /// Returns the names in the project. With `-p` and without `-f`, only the project's
+    /// name is known.
     pub(crate) fn project_names(&self) -> Result<ProjectNames, CliError> {
         let environment = self.with_dotenv(&self.base_directory())?;
         if let Some(name) = self.explicit_name(&environment)
             && self.global.files.is_empty()
         {
             discover::check_project_name(&name)?;
+            self.look_for_file_context()?;
             return Ok(ProjectNames {
                 name,
                 services: BTreeSet::new(),
@@ -808,6 +814,16 @@ struct ComposeFiles {
     files: Vec<PathBuf>,
     /// The directories of fetched files.
     fetched: Vec<PathBuf>,
+}
+
+/// Returns the steps that suffice to load the names in a project.
+fn name_steps() -> Steps {
+    Steps {
+        purpose: Purpose::Name,
+        resolve_environment: false,
+        check_consistency: false,
+        ..Steps::default()
+    }
 }
 
 fn fetch_error(name: &Path, error: FetchError) -> CliError {

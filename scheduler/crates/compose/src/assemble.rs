@@ -6,6 +6,7 @@
 
 mod extend;
 mod fetched;
+mod file_context;
 mod include;
 
 use std::collections::BTreeMap;

@@ -83,7 +83,7 @@ pub use diagnostic::{LoadError, render_warnings};
 pub use files::Files;
 pub use lint::{Group, Lints, Rule, UnknownRule};
 pub use options::{LoadOptions, Purpose, Resources, Source, Steps};
-pub use project::Project;
+pub use project::{FileContext, Project};
 pub use remote::{FetchError, Fetched, Remote, RemoteError, Repository, is_remote};
 pub use resolve::{Dockerfile, ServiceBuild};
 pub use short::command_line::{CommandLine, split as split_command};
@@ -187,6 +187,7 @@ fn load_into(
     if assembler.has_merge_tags {
         merge::remove_merge_tags(&mut model);
     }
+    let file_context = assembler.file_context(&model);
     let merged = (merged_tree == MergedTree::Keep).then(|| model.clone());
     let written_name = model.get_str("name").map(str::to_owned);
 
@@ -238,6 +239,7 @@ fn load_into(
     let project = Project {
         name,
         written_name,
+        context: file_context,
         stack,
         builds,
         base_builds,

@@ -11,12 +11,21 @@ use crate::options::Steps;
 use crate::resolve::{self, ServiceBuild};
 use crate::template::Variable;
 
+/// The cluster that a project is meant for: `context` in the top-level `x-wharfie`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FileContext {
+    pub name: String,
+    /// Whether a file from a Git repository or a registry names it, rather than the user's own.
+    pub is_fetched: bool,
+}
+
 /// A loaded project.
 #[derive(Clone, Debug)]
 pub struct Project {
     pub name: String,
     /// The `name:` specified in the files.
     pub written_name: Option<String>,
+    pub context: Option<FileContext>,
     /// The selected active services; empty if a required step was skipped.
     pub stack: Stack,
     /// The `build` sections of the selected services, by service.

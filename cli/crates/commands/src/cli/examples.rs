@@ -27,6 +27,16 @@ const EXAMPLES: &[(&str, &[Example])] = &[
         ],
     ),
     (
+        "context",
+        &[
+            (
+                "Name a cluster with two managers",
+                "context create prod --host ssh://root@203.0.113.1 --host ssh://root@203.0.113.2",
+            ),
+            ("Send later commands there", "context use prod"),
+        ],
+    ),
+    (
         "up",
         &[
             (

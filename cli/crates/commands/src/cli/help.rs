@@ -51,6 +51,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
         "Management Commands",
         &[
             "container",
+            "context",
             "image",
             "builder",
             "volume",

@@ -86,7 +86,10 @@ impl Args {
             Command::Ca(args) => args.run(&context.client().await?).await,
             Command::Update(args) => args.run(&context.client().await?).await,
             Command::Lock(args) => args.run(&context.client().await?).await,
-            Command::Unlock => lock::unlock(&context.client().await?).await,
+            Command::Unlock => {
+                context.require_one_host("cluster unlock")?;
+                lock::unlock(&context.client().await?).await
+            }
             Command::UnlockKey(args) => args.run(&context.client().await?).await,
             Command::Backup(args) => args.run(context).await,
             Command::Restore(args) => args.run(context).await,
@@ -95,7 +98,10 @@ impl Args {
                 show(&info);
                 Ok(ExitCode::SUCCESS)
             }
-            Command::Recover { force } => recover(&context.client().await?, force).await,
+            Command::Recover { force } => {
+                context.require_one_host("cluster recover")?;
+                recover(&context.client().await?, force).await
+            }
         }
     }
 }

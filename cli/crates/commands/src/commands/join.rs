@@ -46,6 +46,7 @@ pub(crate) struct Args {
 
 impl Args {
     pub(crate) async fn run(self, context: &Context) -> CommandResult {
+        context.require_one_host("join")?;
         let client = context.node().await?;
         let request = JoinRequest {
             token: self.token,
@@ -77,6 +78,7 @@ pub(crate) struct LeaveArgs {
 
 impl LeaveArgs {
     pub(crate) async fn run(self, context: &Context) -> CommandResult {
+        context.require_one_host("leave")?;
         let client = context.client().await?;
         let force = if self.force { Force::Yes } else { Force::No };
         leave(&client, &LeaveRequest { force }).await?;

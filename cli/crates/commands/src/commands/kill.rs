@@ -33,6 +33,8 @@ pub(crate) struct Args {
 
 impl Args {
     pub(crate) async fn run(self, context: &Context) -> CommandResult {
+        // The Compose file may name the context.
+        context.project_names()?;
         let Some(client) = context.existing_node().await? else {
             return self.kill_services(context).await;
         };

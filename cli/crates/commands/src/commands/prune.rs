@@ -214,6 +214,7 @@ pub(super) async fn prune(
     if context.global.dry_run {
         return preview(context, &[target], options).await;
     }
+    context.announce_before_question().await?;
     let question = format!("WARNING! This will remove {}.", target.warning());
     if !options.force && ask(&question) != Some(true) {
         return Ok(ExitCode::SUCCESS);
@@ -261,6 +262,7 @@ pub(super) async fn system_prune(
                 question += &format!("  - {key}={value}\n");
             }
         }
+        context.announce_before_question().await?;
         if ask(&question) != Some(true) {
             return Ok(ExitCode::SUCCESS);
         }

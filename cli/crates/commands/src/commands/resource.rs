@@ -137,6 +137,15 @@ pub(super) async fn inspect_all(
             Err(error) => return Err(error.into()),
         }
     }
+    print_inspected(objects, format, errors)
+}
+
+/// Prints objects as `inspect` does, and then fails with the errors, if there are any.
+pub(super) fn print_inspected(
+    objects: Vec<Value>,
+    format: Option<&RowFormat>,
+    mut errors: Vec<String>,
+) -> CommandResult {
     match format {
         None | Some(RowFormat::Table) => output::line(indented(&Value::Array(objects))?),
         Some(RowFormat::Json) => output::line(Value::Array(objects).to_string()),

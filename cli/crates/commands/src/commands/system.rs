@@ -53,7 +53,7 @@ impl Args {
             Command::Df(args) => args.run(context).await,
             Command::Events(args) => args.run(context).await,
             Command::Info(args) => args.run(context).await,
-            Command::DialStdio { token } => dial_stdio::run(context, token.as_deref()).await,
+            Command::DialStdio { token } => dial_stdio::run(&context.for_remote_client()?, token.as_deref()).await,
             Command::Prune {
                 all,
                 volumes,

@@ -9,6 +9,8 @@ use crate::resolve::{MOUNT_SETTINGS, PORT_SETTINGS, SERVICE_SETTINGS, VOLUME_SET
 
 /// The settings that are valid anywhere.
 const COMMON_SETTINGS: [&str; 1] = ["allow"];
+/// The settings at the top level of a file.
+const FILE_SETTINGS: [&str; 2] = ["allow", "context"];
 
 impl Checker<'_> {
     /// Checks `x-wharfie` of the current node. The resolver checks the values of a service's settings.
@@ -18,6 +20,7 @@ impl Checker<'_> {
             self.problems.error(node.span, title);
         }
         let known: &[&str] = match self.path.as_slice() {
+            [] => &FILE_SETTINGS,
             _ if self.is_service() => &SERVICE_SETTINGS,
             [PathSegment::Key(section), _] if section == "volumes" => &VOLUME_SETTINGS,
             [_, _, PathSegment::Key(list), PathSegment::Index(_)] if list == "volumes" => {

@@ -12,6 +12,8 @@ use wharfie_output as output;
 use super::install;
 use super::pre_stop::stop_containers_in_order;
 use crate::commands::CommandResult;
+use crate::contexts::DEFAULT;
+use crate::contexts::selection::Target;
 use crate::daemon::{Daemon, DaemonOptions};
 use crate::error::CliError;
 use crate::project::Context;
@@ -87,6 +89,14 @@ impl Stop {
         context: &Context,
         options: &DaemonOptions,
     ) -> Result<Vec<PathBuf>, CliError> {
+        if let Some(Target::Context(name)) = context.chosen_target()
+            && name != DEFAULT
+        {
+            return Err(CliError::new(format!(
+                "cannot stop the daemon of context `{name}` from here"
+            ))
+            .hint("Run `wharfie agent stop` on its host, without --context and WHARFIE_CONTEXT."));
+        }
         let endpoint = match &context.global.host {
             None => return Ok(options.sockets.clone()),
             Some(Endpoint::Unix(socket)) if options.sockets.contains(socket) => {

@@ -104,6 +104,7 @@ impl RestoreArgs {
             print_list("Volumes", &manifest.volumes);
             return Ok(ExitCode::SUCCESS);
         }
+        context.require_one_host("cluster restore")?;
         let client = context.node().await?;
         let options = [
             ("listen", self.listen_addr),

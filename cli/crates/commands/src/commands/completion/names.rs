@@ -28,11 +28,11 @@ pub(super) async fn list(context: &Context, kind: NameKind) -> Vec<String> {
     {
         return services;
     }
-    // ssh(1) may prompt for a password.
-    if matches!(context.endpoint(), Endpoint::Ssh(_)) {
-        return Vec::new();
-    }
-    let client = context.connect(context.endpoint());
+    let client = match context.endpoint() {
+        // ssh(1) may prompt for a password.
+        Ok(Endpoint::Ssh(_)) | Err(_) => return Vec::new(),
+        Ok(endpoint) => context.connect(endpoint),
+    };
     let asked = async {
         match kind {
             NameKind::Service => services_of_project(&client, context).await,
