@@ -10,7 +10,6 @@
 //! (`MaxSessions`); this module stays below the defaults of both.
 
 use std::io;
-use std::path::PathBuf;
 use std::pin::Pin;
 use std::process::{ExitStatus, Stdio};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -33,17 +32,6 @@ use super::SshAddress;
 const SESSIONS_PER_LOGIN: usize = 8;
 /// sshd starts to drop connections when 10 are not authenticated yet.
 const MAX_STARTING: usize = 6;
-
-/// A host that has gone silent is given up after 30 seconds.
-const OPTIONS: [&str; 3] = [
-    "ConnectTimeout=10",
-    "ServerAliveInterval=10",
-    "ServerAliveCountMax=3",
-];
-
-/// The address of a Unix socket holds 104 bytes on macOS. `/wharfie-NN-`, the 40 digits of `%C` and
-/// ssh's temporary suffix take 69 of them, and the terminator one.
-const MAX_CONTROL_DIRECTORY_LEN: usize = 34;
 
 const PING: &[u8] = b"HEAD /_ping HTTP/1.1\r\nHost: wharfie\r\n\r\n";
 const RESPONSE_START: &[u8] = b"HTTP/1.";
@@ -206,43 +194,21 @@ impl Logins {
 }
 
 fn command(address: &SshAddress, login: usize, prompts: Prompts) -> Command {
-    let mut command = Command::new("ssh");
-    // A terminal, which ssh_config(5) may request, would change the bytes.
-    command.arg("-T");
-    for option in OPTIONS {
-        command.args(["-o", option]);
-    }
-    if let Some(directory) = control_directory() {
-        command
-            .args(["-o", "ControlMaster=auto", "-o", "ControlPersist=60", "-o"])
-            .arg(format!("ControlPath={directory}/wharfie-{login}-%C"));
-    }
+    let options: &[&str] = match prompts {
+        Prompts::Allowed => &[],
+        Prompts::Forbidden => &["-o", "BatchMode=yes"],
+    };
+    let mut command = address.command_on_login(login, options);
     if prompts == Prompts::Forbidden {
-        command.args(["-o", "BatchMode=yes"]).process_group(0);
-    }
-    if let Some(port) = address.port {
-        command.arg("-p").arg(port.to_string());
+        command.process_group(0);
     }
     command
-        .arg("--")
-        .arg(&address.destination)
         .args(["wharfie", "system", "dial-stdio"])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .kill_on_drop(true);
     command
-}
-
-/// Returns a directory private to this user, because write access to the control socket is
-/// equivalent to a login. Returns `None` if ssh could not create its socket there, and would fail.
-fn control_directory() -> Option<String> {
-    let runtime = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from);
-    let of_home = std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".ssh"));
-    let directory = runtime.into_iter().chain(of_home).find(|it| it.is_dir())?;
-    let text = directory.to_str()?;
-    let is_plain = !text.contains(|c: char| c.is_whitespace() || "%\"'$".contains(c));
-    (is_plain && text.len() <= MAX_CONTROL_DIRECTORY_LEN).then(|| text.to_owned())
 }
 
 /// Passes on what ssh and the remote command print, as it arrives: it may be an instruction, such
