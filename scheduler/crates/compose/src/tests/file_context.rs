@@ -1,0 +1,31 @@
+//! Tests `context` in the top-level `x-wharfie`.
+
+use super::Case;
+
+const FETCHED: &str = "=== /fetched/app/compose.yaml\nx-wharfie: {context: theirs}\nservices: {a: {image: b}}\n";
+
+#[track_caller]
+fn check(files: &str, expected: Option<(&str, bool)>) {
+    let context = Case::new(&format!("=== compose.yaml\n{files}\n{FETCHED}")).project().context;
+    let actual = context.as_ref().map(|it| (it.name.as_str(), it.is_fetched));
+    assert_eq!(actual, expected);
+}
+
+#[test]
+fn the_last_file_names_the_context() {
+    check("services: {}", None);
+    check("x-wharfie: {context: $SET}", Some(("value", false)));
+    check(
+        "x-wharfie: {context: prod}\n=== compose.test.yaml\nx-wharfie: {context: test}",
+        Some(("test", false)),
+    );
+}
+
+#[test]
+fn the_context_of_a_fetched_file_is_marked() {
+    check("include: ['git://host/app']", Some(("theirs", true)));
+    check(
+        "include: ['git://host/app']\nx-wharfie: {context: prod}",
+        Some(("prod", false)),
+    );
+}
