@@ -62,6 +62,8 @@ pub(crate) struct LoadResult {
     pub(crate) hung: usize,
     /// The number of lost requests that raced with the server closing the connection.
     pub(crate) crossed: usize,
+    /// The number of responses with a 5xx status. They are complete, and so not lost.
+    pub(crate) server_errors: usize,
     pub(crate) slowest: Duration,
     /// The latencies of the complete responses.
     pub(crate) times: Vec<Duration>,
@@ -73,6 +75,7 @@ impl LoadResult {
         self.lost.extend(other.lost);
         self.hung += other.hung;
         self.crossed += other.crossed;
+        self.server_errors += other.server_errors;
         self.slowest = self.slowest.max(other.slowest);
         self.times.extend(other.times);
     }
@@ -153,7 +156,10 @@ impl Load {
                         result.requests += 1;
                         result.slowest = result.slowest.max(after);
                         match answer {
-                            Ok(()) => result.times.push(after),
+                            Ok(status) => {
+                                result.server_errors += usize::from(status >= 500);
+                                result.times.push(after);
+                            }
                             Err(Failure { kind, text }) => {
                                 result.hung += usize::from(kind == FailureKind::Hung);
                                 result.crossed += usize::from(kind == FailureKind::Crossed);
@@ -205,7 +211,8 @@ struct Client {
 }
 
 impl Client {
-    fn ask(&mut self) -> Result<(), Failure> {
+    /// Returns the status of the response.
+    fn ask(&mut self) -> Result<u16, Failure> {
         let (connection, is_reused) = match self.connection.take() {
             Some(connection) => (connection, true),
             None => {
@@ -214,8 +221,9 @@ impl Client {
                 (connected, false)
             }
         };
-        self.connection = answer(connection, self.keeps_connection, is_reused)?;
-        Ok(())
+        let (status, connection) = answer(connection, self.keeps_connection, is_reused)?;
+        self.connection = connection;
+        Ok(status)
     }
 }
 
@@ -226,13 +234,13 @@ fn connect(address: SocketAddr) -> std::io::Result<BufReader<TcpStream>> {
     Ok(BufReader::new(stream))
 }
 
-/// Sends a request and reads the complete response. Returns the connection if the server keeps it
-/// open.
+/// Sends a request and reads the complete response. Returns its status, and the connection if the
+/// server keeps it open.
 fn answer(
     mut connection: BufReader<TcpStream>,
     keeps_connection: bool,
     is_reused: bool,
-) -> Result<Option<BufReader<TcpStream>>, Failure> {
+) -> Result<(u16, Option<BufReader<TcpStream>>), Failure> {
     let request = if keeps_connection {
         "GET / HTTP/1.1\r\nHost: web\r\n\r\n"
     } else {
@@ -240,7 +248,7 @@ fn answer(
     };
     (connection.get_mut().write_all(request.as_bytes()))
         .map_err(|error| Failure::of("cannot send", &error))?;
-    let (mut length, mut is_open) = (0, keeps_connection);
+    let (mut status, mut length, mut is_open) = (0, 0, keeps_connection);
     let mut may_cross = is_reused;
     loop {
         let mut line = String::new();
@@ -261,6 +269,12 @@ fn answer(
             (Ok(_), line) => {
                 may_cross = false;
                 let line = line.to_ascii_lowercase();
+                if let Some(code) = line
+                    .strip_prefix("http/")
+                    .and_then(|rest| rest.split(' ').nth(1))
+                {
+                    status = code.parse().expect("the server writes a number");
+                }
                 if let Some(value) = line.strip_prefix("content-length:") {
                     length = value.trim().parse().expect("the server writes a number");
                 }
@@ -270,5 +284,5 @@ fn answer(
     }
     let mut body = vec![0; length];
     (connection.read_exact(&mut body)).map_err(|error| Failure::of("half an answer", &error))?;
-    Ok(Some(connection).filter(|_| is_open))
+    Ok((status, Some(connection).filter(|_| is_open)))
 }
