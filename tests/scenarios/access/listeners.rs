@@ -16,6 +16,8 @@ const TUNNELS: &str = r"udp (0\.0\.0\.0|\[::\]):(4789|4790|51830)";
 pub(super) const TUNNEL_SOURCE: &str = "network/src/wireguard/userspace.rs";
 /// Listens only while restic runs, so the scenario with a repository on a node probes it.
 pub(super) const REPOSITORY_SOURCE: &str = "api/src/node_repository/gateway.rs";
+/// Listens for seconds while `node add` checks the ports, and answers nothing.
+pub(super) const PORT_PROBE_SOURCE: &str = "commands/src/hosts/probe.rs";
 
 pub(super) struct Listener<P> {
     /// A regular expression for its sockets, as [`open_sockets`] names them.

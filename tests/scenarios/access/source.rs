@@ -32,6 +32,7 @@ fn every_file_that_binds_a_socket_has_a_row() {
         .chain(sockets.iter().map(|row| row.probe.sources))
         .flat_map(str::split_whitespace)
         .chain([listeners::TUNNEL_SOURCE, listeners::REPOSITORY_SOURCE])
+        .chain([listeners::PORT_PROBE_SOURCE])
         .chain(CLIENTS);
     assert_same(found.map(|(name, _)| name), listed);
 }

@@ -9,6 +9,7 @@
 //! | [`plan`], [`deploy`], [`converge`], [`progress`] | previews a change, requests it, waits until it is done, shows its progress |
 //! | [`build`], [`docker_config`] | builds images, and stores registry logins |
 //! | [`backup`] | backup files |
+//! | [`hosts`] | sets up and upgrades hosts over ssh |
 //! | [`log`], [`exec_session`] | prints logs, and runs interactive sessions |
 //! | [`settings`], [`systemd`], [`daemon`] | the files, the service and the code of this host's node |
 //! | [`error`] | errors, hints and exit codes |
@@ -42,6 +43,7 @@ mod docker_config;
 mod download;
 mod error;
 mod exec_session;
+mod hosts;
 mod log;
 mod nodes;
 mod plan;

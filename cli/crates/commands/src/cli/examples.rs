@@ -293,6 +293,23 @@ const EXAMPLES: &[(&str, &[Example])] = &[
                 "Choose the address that other nodes connect to",
                 "cluster init --advertise-addr 192.0.2.10",
             ),
+            (
+                "Install wharfie on a server, create a cluster there, and use it from here",
+                "cluster init --name prod root@203.0.113.1",
+            ),
+        ],
+    ),
+    (
+        "cluster upgrade",
+        &[
+            (
+                "Give every node the version of this client",
+                "cluster upgrade",
+            ),
+            (
+                "Give every node the release in a directory",
+                "cluster upgrade --from ./release",
+            ),
         ],
     ),
     (
@@ -331,6 +348,10 @@ const EXAMPLES: &[(&str, &[Example])] = &[
     (
         "node",
         &[
+            (
+                "Install wharfie on two servers, and add them as workers",
+                "node add root@203.0.113.2 root@203.0.113.3",
+            ),
             (
                 "Move a node's containers elsewhere before maintenance",
                 "node drain --wait node2",

@@ -4,7 +4,9 @@ mod backup;
 mod ca;
 mod from_repository;
 mod lock;
+mod over_ssh;
 mod update;
+mod upgrade;
 
 use std::net::SocketAddr;
 use std::process::ExitCode;
@@ -12,13 +14,14 @@ use std::process::ExitCode;
 use clap::Subcommand;
 use hyper::Method;
 use wharfie_api_types::x::cluster::{ClusterInfo, InitRequest, Tokens, TokensRequest};
-use wharfie_client::Client;
+use wharfie_client::{Client, SshAddress};
 use wharfie_model::node::Role;
 use wharfie_output as output;
 
 use super::CommandResult;
 use super::resource::RoleArg;
 use crate::error::CliError;
+use crate::hosts::{self, Programs, ReleaseArgs};
 use crate::project::Context;
 
 /// Manage the cluster
@@ -30,8 +33,16 @@ pub(crate) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Initialize a cluster on this host; running containers are kept
+    /// Initialize a cluster on this host, or on another one over ssh; running containers are kept
     Init {
+        /// Host to install wharfie on, as root or as a user with sudo [default: the current node]
+        #[arg(value_name = "USER@HOST", value_parser = hosts::parse_address)]
+        target: Option<SshAddress>,
+        /// Name of the context for the cluster on USER@HOST [default: HOST]
+        #[arg(long, requires = "target")]
+        name: Option<String>,
+        #[command(flatten)]
+        release: ReleaseArgs,
         /// Advertised address: IP or INTERFACE, with or without a port
         #[arg(long, value_name = "ADDRESS")]
         advertise_addr: Option<String>,
@@ -52,6 +63,7 @@ enum Command {
     },
     Ca(ca::Args),
     Update(update::Args),
+    Upgrade(upgrade::Args),
     Lock(lock::LockArgs),
     /// Unlock this manager after a reboot; prompts for the key or reads it from standard input
     Unlock,
@@ -72,11 +84,21 @@ impl Args {
     pub(crate) async fn run(self, context: &Context) -> CommandResult {
         match self.command {
             Command::Init {
+                target,
+                name,
+                release,
                 advertise_addr: advertise,
                 listen_addr: listen,
             } => {
                 let request = InitRequest { listen, advertise };
-                init(&context.node().await?, &request).await
+                match target {
+                    Some(target) => {
+                        let programs = Programs::new(release);
+                        over_ssh::init(context, &target, name, &programs, request).await
+                    }
+                    None if release.is_given() => Err(CliError::new("--from requires USER@HOST")),
+                    None => init(&context.node().await?, &request).await,
+                }
             }
             Command::JoinToken {
                 role,
@@ -85,6 +107,7 @@ impl Args {
             } => join_token(&context.client().await?, role.into(), rotate, quiet).await,
             Command::Ca(args) => args.run(&context.client().await?).await,
             Command::Update(args) => args.run(&context.client().await?).await,
+            Command::Upgrade(args) => args.run(context).await,
             Command::Lock(args) => args.run(&context.client().await?).await,
             Command::Unlock => {
                 context.require_one_host("cluster unlock")?;

@@ -1,5 +1,6 @@
 //! `node`: lists, inspects and changes the cluster's nodes, using Swarm's columns and terminology.
 
+mod add;
 mod drain;
 mod ls;
 mod pretty;
@@ -50,6 +51,8 @@ enum Command {
     },
     /// List containers running on one or more nodes (by default, the current node)
     Ps(ps::Args),
+    /// Install wharfie on one or more hosts over ssh, and join them to the cluster
+    Add(add::Args),
     /// Move the containers of a node to other nodes, and place no new ones on it
     Drain(drain::Args),
     /// Confirm that the host of a node is off, so that containers that must not run twice are replaced
@@ -111,6 +114,7 @@ impl Args {
                 inspect_all(&client, &nodes, format.as_ref(), path).await
             }
             Command::Ps(args) => args.run(&client).await,
+            Command::Add(args) => args.run(context, &client).await,
             Command::Drain(args) => args.run(&client).await,
             Command::Fence { node } => {
                 client

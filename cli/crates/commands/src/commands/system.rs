@@ -5,10 +5,14 @@ mod dial_stdio;
 mod events;
 mod info;
 
+use std::net::IpAddr;
+use std::process::ExitCode;
+
 use clap::Subcommand;
 
 use super::CommandResult;
 use super::prune::{self, PruneTarget};
+use crate::hosts::probe;
 use crate::project::Context;
 
 /// Show disk usage and remove unused data
@@ -34,6 +38,9 @@ enum Command {
         #[arg(long, value_name = "NAME")]
         token: Option<String>,
     },
+    /// Test the cluster's ports together with other hosts; run on each of them by `node add`
+    #[command(hide = true)]
+    ProbePorts { manager: Option<IpAddr> },
     /// Remove unused data
     Prune {
         /// Remove all unused images, not just dangling ones
@@ -54,6 +61,10 @@ impl Args {
             Command::Events(args) => args.run(context).await,
             Command::Info(args) => args.run(context).await,
             Command::DialStdio { token } => dial_stdio::run(&context.for_remote_client()?, token.as_deref()).await,
+            Command::ProbePorts { manager } => {
+                context.unless_dry_run("listen on the cluster's ports")?;
+                probe::run(manager).await.map(|()| ExitCode::SUCCESS)
+            }
             Command::Prune {
                 all,
                 volumes,

@@ -1,0 +1,157 @@
+//! Installs a node on a host, and takes it back if the host does not get into the cluster.
+//!
+//! A setup is committed by the request that may put the node in a cluster. From then on the node
+//! may have other people's data, so nothing is undone, and a second run finishes the job.
+
+use std::cell::RefCell;
+
+use futures::future::join_all;
+use wharfie_api_types::x::cluster::ClusterInfo;
+use wharfie_client::{ApiError, SshAddress};
+use wharfie_output as output;
+
+use super::host::Host;
+use super::release::Programs;
+use super::steps::{self, Action};
+use crate::error::{CliError, INTERRUPTED};
+use crate::project::Context;
+
+pub(crate) struct Setup {
+    pub(crate) host: Host,
+    /// The commands that restore the host, last one first.
+    undo: RefCell<Vec<String>>,
+}
+
+impl Setup {
+    /// Checks a host, without changing it.
+    pub(crate) async fn check(address: &SshAddress) -> Result<Self, CliError> {
+        let host = Host::inspect(address).await?;
+        let checked = host.facts.check_for_setup();
+        checked.map_err(|reason| host.blame(reason.with_hint()))?;
+        Ok(Self {
+            host,
+            undo: RefCell::default(),
+        })
+    }
+
+    /// Prints the steps, for a dry run.
+    pub(crate) fn describe(&self) {
+        for step in steps::plan(&self.host.facts) {
+            output::would(format!("{} on {}", step.description, self.host.address()));
+        }
+    }
+
+    /// Installs and starts what is missing. Returns what the node says about its cluster.
+    pub(crate) async fn install(
+        &self,
+        context: &Context,
+        programs: &Programs,
+    ) -> Result<ClusterInfo, CliError> {
+        for step in steps::plan(&self.host.facts) {
+            let description = step.description;
+            if !context.is_quiet() {
+                output::note(format!("{}: {description}", self.host.address()));
+            }
+            self.undo.borrow_mut().extend(step.undo.into_iter().rev());
+            let done = self.perform(&step.action, programs).await;
+            done.map_err(|error| {
+                self.host
+                    .blame(error.context(format!("cannot {description}")))
+            })?;
+        }
+        let info = self.host.client(context).get("/x/cluster").await;
+        info.map_err(|error| self.host.blame(error))
+    }
+
+    /// Sends the request that puts the node in a cluster. The setup can still be undone only if the
+    /// node has refused.
+    pub(crate) async fn commit_with<T>(
+        &self,
+        request: impl Future<Output = Result<T, ApiError>>,
+    ) -> Result<T, CliError> {
+        let undo = self.undo.take();
+        match request.await {
+            Ok(response) => Ok(response),
+            Err(error @ ApiError::Refused { .. }) => {
+                self.undo.replace(undo);
+                Err(self.host.blame(error))
+            }
+            Err(error) => Err(self.host.blame(error).hint(
+                "The node is installed, and may be in the cluster. Run this command again to finish.",
+            )),
+        }
+    }
+
+    /// Keeps the setup of a node that is in the cluster already.
+    pub(crate) fn commit(&self) {
+        self.undo.borrow_mut().clear();
+    }
+
+    pub(crate) fn warn_about_boot(&self) {
+        if !steps::starts_at_boot(&self.host.facts) {
+            output::note(format!(
+                "warning: {}: no systemd service starts the node at boot. Have the host's service manager run `wharfie agent`.",
+                self.host.address()
+            ));
+        }
+    }
+
+    async fn perform(&self, action: &Action, programs: &Programs) -> Result<(), CliError> {
+        let shell = &self.host.shell;
+        match action {
+            Action::Copy(command) => {
+                self.host.stage(programs).await?;
+                shell.run(command).await?;
+            }
+            Action::Run(command) => {
+                shell.run(command).await?;
+            }
+            Action::RunAndLogOut(command) => {
+                shell.run(command).await?;
+                shell.log_out().await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Restores the host, or prints the commands that remain to be run. It stops at the first
+    /// failure, because the later commands remove what the earlier ones need.
+    async fn undo(&self, context: &Context) {
+        let mut commands = self.undo.take();
+        if commands.is_empty() {
+            return;
+        }
+        let (shell, address) = (&self.host.shell, self.host.address());
+        while let Some(command) = commands.last() {
+            if let Err(error) = shell.run(command).await {
+                commands.reverse();
+                let error = error.context(format!("cannot undo the changes to {address}"));
+                let hint = format!("Run as root on that host:\n  {}", commands.join("\n  "));
+                error.hint(hint).report(context.error_color());
+                return;
+            }
+            commands.pop();
+        }
+        // The shared login may have a group that is gone.
+        shell.log_out().await;
+        output::note(format!("{address}: all changes were undone"));
+    }
+}
+
+/// Runs `work`. If it fails or the user presses Ctrl-C, restores the hosts that are not committed.
+pub(crate) async fn undo_on_failure<T>(
+    context: &Context,
+    setups: &[Setup],
+    work: impl Future<Output = Result<T, CliError>>,
+) -> Result<T, CliError> {
+    let outcome = tokio::select! {
+        // The handler is installed by the first poll, which must precede the first change.
+        biased;
+        Ok(()) = tokio::signal::ctrl_c() => Err(CliError::silent(INTERRUPTED)),
+        outcome = work => outcome,
+    };
+    if outcome.is_err() {
+        join_all(setups.iter().map(|setup| setup.undo(context))).await;
+    }
+    outcome
+}
