@@ -74,6 +74,7 @@ mod node_readiness;
 mod notations;
 mod options;
 mod order;
+mod over_ssh;
 mod partitions;
 mod parts;
 mod pauses;
