@@ -36,10 +36,7 @@ use super::diagnostic::Problems;
 use super::document::{Entry, Node};
 use super::normalize::Selection;
 pub use build::{Dockerfile, ServiceBuild};
-pub(super) use policy::SERVICE_SETTINGS;
 pub(super) use pre_start::step_name;
-pub(super) use source_ranges::PORT_SETTINGS;
-pub(super) use storage::{MOUNT_SETTINGS, VOLUME_SETTINGS};
 
 /// Resolves the parts of a stack.
 pub(super) struct Resolver<'a> {

@@ -13,6 +13,7 @@ mod build;
 pub(super) mod deploy;
 mod develop;
 mod device;
+pub(super) mod extension;
 pub(super) mod file;
 mod mount;
 pub(super) mod resource;

@@ -5,12 +5,8 @@ use wharfie_syntax::suggest::nearest;
 use crate::checker::{Checker, PathSegment};
 use crate::document::Node;
 use crate::lint::Allowances;
-use crate::resolve::{MOUNT_SETTINGS, PORT_SETTINGS, SERVICE_SETTINGS, VOLUME_SETTINGS};
-
-/// The settings that are valid anywhere.
-const COMMON_SETTINGS: [&str; 1] = ["allow"];
-/// The settings at the top level of a file.
-const FILE_SETTINGS: [&str; 2] = ["allow", "context"];
+use crate::schema::Attribute;
+use crate::schema::extension::{COMMON, PLACES, SERVICE, Step, declared, names};
 
 impl Checker<'_> {
     /// Checks `x-wharfie` of the current node. The resolver checks the values of a service's settings.
@@ -19,24 +15,13 @@ impl Checker<'_> {
             let title = format!("`x-wharfie` must be a mapping, not {}", node.kind());
             self.problems.error(node.span, title);
         }
-        let known: &[&str] = match self.path.as_slice() {
-            [] => &FILE_SETTINGS,
-            _ if self.is_service() => &SERVICE_SETTINGS,
-            [PathSegment::Key(section), _] if section == "volumes" => &VOLUME_SETTINGS,
-            [_, _, PathSegment::Key(list), PathSegment::Index(_)] if list == "volumes" => {
-                &MOUNT_SETTINGS
-            }
-            [_, _, PathSegment::Key(list), PathSegment::Index(_)] if list == "ports" => {
-                &PORT_SETTINGS
-            }
-            _ => &COMMON_SETTINGS,
-        };
+        let known = names(self.extension_settings());
         for (name, entry) in node.entries().filter(|(name, _)| !known.contains(name)) {
             let title = format!("`x-wharfie` has no setting `{name}`");
             let diagnostic = self.problems.error(entry.key, title);
             match nearest(name, known.iter().copied()) {
                 Some(similar) => diagnostic.suggest(similar),
-                None if SERVICE_SETTINGS.contains(&name) => diagnostic
+                None if declared(SERVICE, name).is_some() => diagnostic
                     .set_help(format!("`{name}` belongs in the service-level `x-wharfie`")),
                 None => diagnostic.set_help(format!("it has {}", known.join(", "))),
             };
@@ -53,8 +38,21 @@ impl Checker<'_> {
     /// Returns the help for an `x-wharfie` setting that is placed directly under a service.
     pub(super) fn help_for_setting(&self, key: &str) -> Option<String> {
         let extension = Allowances::KEY;
-        (self.is_service() && SERVICE_SETTINGS.contains(&key))
+        (self.is_service() && declared(SERVICE, key).is_some())
             .then(|| format!("`{key}` belongs under `{extension}`: `{extension}: {{{key}: …}}`"))
+    }
+
+    /// Returns the settings that `x-wharfie` can have in the current node.
+    fn extension_settings(&self) -> &'static [Attribute] {
+        let matches = |(step, segment): (&Step, &PathSegment)| match (step, segment) {
+            (Step::Key(expected), PathSegment::Key(key)) => key.as_str() == *expected,
+            (Step::AnyKey, PathSegment::Key(_)) | (Step::AnyItem, PathSegment::Index(_)) => true,
+            _ => false,
+        };
+        let place = PLACES.iter().find(|place| {
+            place.path.len() == self.path.len() && place.path.iter().zip(&self.path).all(matches)
+        });
+        place.map_or(COMMON, |place| place.settings)
     }
 
     fn is_service(&self) -> bool {

@@ -16,16 +16,9 @@ use wharfie_syntax::suggest::nearest;
 use super::{Resolver, at};
 use crate::document::Node;
 use crate::lint::Rule;
+use crate::schema::extension::{AUTOSCALE, names};
 
 const PATH: &str = "x-wharfie.autoscale";
-const KEYS: [&str; 6] = [
-    "min",
-    "max",
-    "cpu",
-    "requests",
-    "scale_down_after",
-    "wake_timeout",
-];
 const EXAMPLE: &str = "for example, write `autoscale: {min: 2, max: 10, cpu: 70%}`";
 
 /// Returns the number of replicas that an autoscaled service starts with, unless the file sets it.
@@ -38,12 +31,13 @@ impl Resolver<'_> {
     /// Returns `None` after an error, so that it causes no further ones.
     pub(super) fn autoscale(&mut self, service: &Node) -> Option<Autoscale> {
         let node = at(service, PATH)?;
-        for (name, entry) in node.entries().filter(|(name, _)| !KEYS.contains(name)) {
+        let keys = names(AUTOSCALE);
+        for (name, entry) in node.entries().filter(|(name, _)| !keys.contains(name)) {
             let title = format!("`autoscale` has no setting `{name}`");
             let diagnostic = self.problems.error(entry.key, title);
-            match nearest(name, KEYS.into_iter()) {
+            match nearest(name, keys.iter().copied()) {
                 Some(similar) => diagnostic.suggest(similar),
-                None => diagnostic.set_help(format!("it has {}", KEYS.join(", "))),
+                None => diagnostic.set_help(format!("it has {}", keys.join(", "))),
             };
         }
         let min = self.autoscale_number(node, "min", 0, "");

@@ -13,6 +13,7 @@ use wharfie_model::service::{Canary, ServiceMode};
 use super::{Resolver, deploy};
 use crate::document::Node;
 use crate::lint::Rule;
+use crate::schema::extension::{CANARY, declared};
 
 /// The settings that need `traffic`.
 const TRAFFIC_SETTINGS: [&str; 4] = ["max_error_rate", "max_latency", "header", "cookie"];
@@ -64,7 +65,7 @@ impl Resolver<'_> {
                     let help = "add the canaries' share of the requests, such as `traffic: 10%`";
                     self.problems.error(entry.key, title).set_help(help);
                 }
-            } else if !matches!(name, "replicas" | "promote_after" | "traffic") {
+            } else if declared(CANARY, name).is_none() {
                 let title = format!("`canary` has no setting `{name}`");
                 let help = "the settings are `replicas`, `promote_after`, `traffic`, `max_error_rate`, `max_latency`, `header` and `cookie`";
                 self.problems.error(entry.key, title).set_help(help);

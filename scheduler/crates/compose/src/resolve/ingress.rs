@@ -15,14 +15,13 @@ use wharfie_model::container::{ContainerSpec, NetworkMode, Protocol};
 use wharfie_model::http_route::{BackendProtocol, HttpRoute, LOCAL_DOMAINS, RouteTls};
 use wharfie_syntax::suggest::nearest;
 
-use self::rules::RULES;
 use super::Resolver;
 use crate::document::Node;
 use crate::lint::Allowances;
 use crate::reach::{self, Unreachable};
+use crate::schema::extension::{ROUTE, names};
 use crate::short::port::exposed_tcp;
 
-const KEYS: [&str; 5] = ["host", "path", "port", "protocol", "tls"];
 /// Maximum number of ports listed in a hint; a range may contain thousands.
 const MAX_LISTED_PORTS: usize = 5;
 /// Domains for which no public certificate authority issues certificates.
@@ -88,17 +87,14 @@ impl Resolver<'_> {
     }
 
     fn route(&mut self, entry: &Node, container: &ContainerSpec) -> Option<HttpRoute> {
+        let keys = names(ROUTE);
         for (name, setting) in entry.entries() {
-            if !KEYS.contains(&name) && !RULES.contains(&name) {
+            if !keys.contains(&name) {
                 let title = format!("`ingress` has no setting `{name}`");
                 let diagnostic = self.problems.error(setting.key, title);
-                match nearest(name, KEYS.into_iter().chain(RULES)) {
+                match nearest(name, keys.iter().copied()) {
                     Some(similar) => diagnostic.suggest(similar),
-                    None => diagnostic.set_help(format!(
-                        "it has {}, {}",
-                        KEYS.join(", "),
-                        RULES.join(", ")
-                    )),
+                    None => diagnostic.set_help(format!("it has {}", keys.join(", "))),
                 };
             }
         }

@@ -13,28 +13,7 @@ use super::{Resolver, deploy};
 use crate::document::Node;
 use crate::lint::Allowances;
 use crate::lint::Rule;
-
-/// The keys of `x-wharfie` in a service.
-pub(crate) const SERVICE_SETTINGS: [&str; 18] = [
-    "allow",
-    "autoscale",
-    "backup",
-    "canary",
-    "ingress",
-    "max_unavailable",
-    "min_healthy",
-    "on_node_loss",
-    "prefer_local",
-    "source_ranges",
-    "start_timeout",
-    "progress_deadline",
-    "drain_timeout",
-    "follow",
-    "schedule",
-    "timezone",
-    "overlap",
-    "missed",
-];
+use crate::schema::extension::{BACKUP_HOOKS, declared};
 
 impl Resolver<'_> {
     pub(super) fn policy(&mut self, service: &Node) -> UpdatePolicy {
@@ -124,9 +103,9 @@ impl Resolver<'_> {
         let node = settings.get("backup")?;
         let mut hooks = BackupHooks::default();
         for (name, entry) in node.entries() {
-            let hook = match name {
-                "before" => &mut hooks.before,
-                "after" => &mut hooks.after,
+            let hook = match declared(BACKUP_HOOKS, name) {
+                Some("before") => &mut hooks.before,
+                Some("after") => &mut hooks.after,
                 _ => {
                     let title = format!("`backup` has no setting `{name}`");
                     let help = "the settings are `before` and `after`";

@@ -16,9 +16,6 @@ use crate::document::Node;
 use crate::lint::Allowances;
 use crate::reach;
 
-/// The keys of `x-wharfie` in an item of a service's `ports`.
-pub(crate) const PORT_SETTINGS: [&str; 2] = ["allow", "source_ranges"];
-
 /// Each network is a firewall rule that a client's packets may have to pass.
 const MAX_NETWORKS: usize = 256;
 const EXAMPLE: &str = "for example, write `source_ranges: [192.0.2.0/24, \"2001:db8::/32\"]`";

@@ -14,11 +14,7 @@ use wharfie_syntax::value;
 use super::{Resolver, deploy, text};
 use crate::document::Node;
 use crate::lint::Allowances;
-
-/// The keys of `x-wharfie` in a top-level volume.
-pub(crate) const VOLUME_SETTINGS: [&str; 4] = ["allow", "backup", "shared", "snapshot"];
-/// The keys of `x-wharfie` in an item of a service's `volumes`.
-pub(crate) const MOUNT_SETTINGS: [&str; 3] = ["allow", "backup", "shared"];
+use crate::schema::extension::{BACKUP, RETENTION, declared};
 
 impl Resolver<'_> {
     pub(super) fn on_node_loss(&mut self, service: &Node) -> Option<NodeLossPolicy> {
@@ -144,11 +140,11 @@ impl Resolver<'_> {
     fn backup_policy(&mut self, node: &Node) -> BackupPolicy {
         let mut policy = BackupPolicy::default();
         for (name, entry) in node.entries() {
-            let (field, minimum) = match name {
-                "every" => (&mut policy.every, Duration::from_secs(1)),
-                "verify" => (&mut policy.verify, Duration::from_secs(1)),
-                "max_pause" => (&mut policy.max_pause, Duration::from_millis(1)),
-                "keep" => {
+            let (field, minimum) = match declared(BACKUP, name) {
+                Some("every") => (&mut policy.every, Duration::from_secs(1)),
+                Some("verify") => (&mut policy.verify, Duration::from_secs(1)),
+                Some("max_pause") => (&mut policy.max_pause, Duration::from_millis(1)),
+                Some("keep") => {
                     policy.keep = self.retention(&entry.node);
                     continue;
                 }
@@ -183,13 +179,13 @@ impl Resolver<'_> {
     fn retention(&mut self, node: &Node) -> Retention {
         let mut keep = Retention::default();
         for (name, entry) in node.entries() {
-            let field = match name {
-                "last" => &mut keep.last,
-                "hourly" => &mut keep.hourly,
-                "daily" => &mut keep.daily,
-                "weekly" => &mut keep.weekly,
-                "monthly" => &mut keep.monthly,
-                "yearly" => &mut keep.yearly,
+            let field = match declared(RETENTION, name) {
+                Some("last") => &mut keep.last,
+                Some("hourly") => &mut keep.hourly,
+                Some("daily") => &mut keep.daily,
+                Some("weekly") => &mut keep.weekly,
+                Some("monthly") => &mut keep.monthly,
+                Some("yearly") => &mut keep.yearly,
                 _ => {
                     let title = format!("`keep` has no setting `{name}`");
                     let help = "the settings are `last`, `hourly`, `daily`, `weekly`, `monthly` and `yearly`";

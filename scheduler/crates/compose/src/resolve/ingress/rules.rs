@@ -9,21 +9,10 @@ use super::values::{self, Invalid, Parsed, invalid, is_below, one_or_more, scala
 use crate::document::Node;
 use crate::lint::Allowances;
 use crate::resolve::{Contents, Resolver};
+use crate::schema::extension::{ROUTE, declared};
 
-pub(super) const RULES: [&str; 12] = [
-    "basic_auth",
-    "compress",
-    "forward_auth",
-    "headers",
-    "hsts",
-    "maintenance",
-    "max_body_size",
-    "rate_limit",
-    "redirect",
-    "source_ranges",
-    "sticky",
-    "strip_prefix",
-];
+/// The settings of a route that are not rules.
+const ADDRESS: [&str; 5] = ["host", "path", "port", "protocol", "tls"];
 /// The rules that have a meaning without containers.
 const WITH_REDIRECT: [&str; 5] = ["redirect", "source_ranges", "headers", "hsts", "rate_limit"];
 
@@ -34,7 +23,8 @@ impl Resolver<'_> {
             passthrough: is_passthrough(entry),
             ..RouteRules::default()
         };
-        for (name, setting) in entry.entries().filter(|(name, _)| RULES.contains(name)) {
+        let is_rule = |name: &str| declared(ROUTE, name).is_some() && !ADDRESS.contains(&name);
+        for (name, setting) in entry.entries().filter(|(name, _)| is_rule(name)) {
             // An empty `basic_auth:` must not leave a route open.
             let result = if setting.node.is_null() {
                 let title = format!("`{name}` has no value");

@@ -11,6 +11,7 @@ use wharfie_syntax::diagnostic::Span;
 use wharfie_syntax::value::{parse_bool, parse_bytes, parse_duration};
 
 use crate::document::{Node, Value};
+use crate::schema::{Attribute, extension};
 
 const DEFAULT_COOKIE: &str = "wharfie_sticky";
 /// Every ingress node gets the page with each assignment.
@@ -66,8 +67,9 @@ pub(super) fn one_or_more(node: &Node) -> &[Node] {
     }
 }
 
-/// Returns the main value of a rule, which is written alone or under the first of `keys`.
-fn main_value<'a>(rule: &str, node: &'a Node, keys: &[&str]) -> Parsed<&'a Node> {
+/// Returns the main value of a rule, which is written alone or under the first of its settings.
+fn main_value<'a>(rule: &str, node: &'a Node, settings: &[Attribute]) -> Parsed<&'a Node> {
+    let keys = extension::names(settings);
     match node.entries().find(|(name, _)| !keys.contains(name)) {
         Some((name, entry)) => Err(invalid(
             entry.key,
@@ -105,7 +107,7 @@ pub(super) fn rate_limit(node: &Node) -> Parsed<RateLimit> {
         let period = period.ok().filter(|it| !it.is_zero() && *it <= DAY)?;
         Some((count(requests)?, period))
     };
-    let rate = main_value("rate_limit", node, &["rate", "burst"])?;
+    let rate = main_value("rate_limit", node, extension::RATE_LIMIT)?;
     let (requests, period) = parse(&scalar(rate)).ok_or_else(|| {
         let title = "`rate_limit` must be a number of requests in at most a day";
         invalid(rate.span, title, "for example, write `100/s` or `5/10m`")
@@ -129,7 +131,7 @@ pub(super) fn maintenance(node: &Node) -> Parsed<Option<Maintenance>> {
     if node.as_map().is_none() {
         return Ok(flag("maintenance", node)?.then(Maintenance::default));
     }
-    let span = main_value("maintenance", node, &["page", "except"])?.span;
+    let span = main_value("maintenance", node, extension::MAINTENANCE)?.span;
     let page = node.get("page").map(scalar);
     if (page.as_ref()).is_some_and(|page| !page.contains('<') || page.len() > MAX_PAGE_BYTES) {
         let title = "`page` must be HTML of at most 64 KiB";
@@ -150,7 +152,7 @@ fn url(rule: &str, node: &Node, example: &str) -> Parsed<HttpUrl> {
 
 /// Parses `URL` or `{url: URL, status: 302}`.
 pub(super) fn redirect(node: &Node) -> Parsed<Redirect> {
-    let target = main_value("redirect", node, &["url", "status"])?;
+    let target = main_value("redirect", node, extension::REDIRECT)?;
     let url = url("redirect", target, "https://example.com")?;
     if url.path.contains('?') {
         let title = "the URL of `redirect` cannot have a query";
@@ -180,7 +182,7 @@ pub(super) fn max_body_size(node: &Node) -> Parsed<u64> {
 
 /// Parses `URL` or `{url: URL, headers: NAMES}`. The caller finds out whether the URL names a service.
 pub(super) fn forward_auth(node: &Node) -> Parsed<ForwardAuth> {
-    let server = main_value("forward_auth", node, &["url", "headers"])?;
+    let server = main_value("forward_auth", node, extension::FORWARD_AUTH)?;
     let names = node.get("headers").map(one_or_more).unwrap_or_default();
     let names = names.iter().map(|it| header_name(&scalar(it), it.span));
     Ok(ForwardAuth {
@@ -217,7 +219,7 @@ pub(super) fn sticky(node: &Node) -> Parsed<Option<String>> {
     if node.as_map().is_none() {
         return Ok(flag("sticky", node)?.then(|| DEFAULT_COOKIE.to_owned()));
     }
-    let cookie = main_value("sticky", node, &["cookie"])?;
+    let cookie = main_value("sticky", node, extension::STICKY)?;
     let name = scalar(cookie);
     // Browsers put conditions on cookies such as `__Host-id`.
     if !is_token(&name) || name.starts_with("__") {
@@ -277,7 +279,7 @@ fn is_token(name: &str) -> bool {
 ///
 /// Source: RFC 6797, section 6.1, and the requirements of hstspreload.org.
 pub(super) fn hsts(node: &Node) -> Parsed<Option<String>> {
-    let age = main_value("hsts", node, &["max_age", "include_subdomains", "preload"])?;
+    let age = main_value("hsts", node, extension::HSTS)?;
     let text = scalar(age);
     let seconds = match (parse_duration(&text), parse_bool(&text)) {
         (Ok(duration), _) => duration.as_secs(),
