@@ -5,6 +5,8 @@
 
 #![allow(dead_code, reason = "no test program needs all of it")]
 
+#[path = "support/background.rs"]
+pub(crate) mod background;
 #[path = "support/cluster.rs"]
 pub(crate) mod cluster;
 #[path = "support/docker.rs"]

@@ -91,6 +91,7 @@ mod restarts;
 mod restore;
 mod rootless;
 mod schedules;
+mod secret_commands;
 mod semantics;
 mod service_addresses;
 mod settings;

@@ -49,6 +49,7 @@ mod nodes;
 mod plan;
 mod progress;
 mod project;
+mod secret_commands;
 mod settings;
 mod systemd;
 mod tls;

@@ -26,6 +26,7 @@ use wharfie_compose::{
     Source, Steps, discover, dotenv, render_warnings,
 };
 use wharfie_compose_files::disk::{self, Disk};
+use wharfie_compose_files::read_once::ReadOnce;
 use wharfie_compose_files::remote;
 use wharfie_output as output;
 use wharfie_syntax::diagnostic::Color;
@@ -36,12 +37,14 @@ use self::destination::Destination;
 use crate::args::{Ansi, Global, ProgressMode};
 use crate::error::CliError;
 use crate::progress::Progress;
+use crate::secret_commands::SecretCommands;
 use crate::settings::{NodePaths, SOCKET};
 use crate::systemd;
 
 /// The context of every command: the global options and the environment.
 pub(crate) struct Context {
     pub(crate) global: Global,
+    pub(crate) secret_commands: SecretCommands,
     environment: BTreeMap<String, String>,
     directory: PathBuf,
     disk: Disk,
@@ -207,6 +210,7 @@ impl Context {
         }
         let mut context = Self {
             global,
+            secret_commands: SecretCommands::default(),
             disk: Disk::new(BTreeMap::new(), Vec::new()),
             file_context: OnceLock::new(),
             destination: OnceLock::new(),
@@ -382,7 +386,11 @@ impl Context {
         steps: Steps,
         warnings: Warnings,
     ) -> Result<Project, CliError> {
-        self.load_with(&self.load_options(selection, steps, warnings)?, warnings)
+        self.load_with(
+            &self.load_options(selection, steps, warnings)?,
+            &self.disk,
+            warnings,
+        )
     }
 
     /// Loads the project with the services of all profiles.
@@ -395,12 +403,38 @@ impl Context {
             profiles: vec!["*".to_owned()],
             ..self.load_options(ServiceSelection::ALL, steps, warnings)?
         };
-        self.load_with(&options, warnings)
+        self.load_with(&options, &self.disk, warnings)
     }
 
-    fn load_with(&self, options: &LoadOptions, warnings: Warnings) -> Result<Project, CliError> {
+    /// Loads the project with the contents of its secrets, which may come from commands.
+    fn load_with_secrets(
+        &self,
+        selection: ServiceSelection<'_>,
+        steps: Steps,
+    ) -> Result<Project, CliError> {
+        let mut options = self.load_options(selection, steps, Warnings::Shown)?;
+        let files = ReadOnce::new(&self.disk);
+        let project = self.load_with(&options, &files, Warnings::Shown)?;
+        for command in project.pending_secrets() {
+            let output = self.secret_commands.output(command)?;
+            options
+                .secret_outputs
+                .insert(command.secret.clone(), output);
+        }
+        if options.secret_outputs.is_empty() {
+            return Ok(project);
+        }
+        self.load_with(&options, &files, Warnings::Hidden)
+    }
+
+    fn load_with(
+        &self,
+        options: &LoadOptions,
+        files: &dyn Files,
+        warnings: Warnings,
+    ) -> Result<Project, CliError> {
         let color = self.error_color();
-        let project = wharfie_compose::load(options, &self.disk).map_err(|failure| {
+        let project = wharfie_compose::load(options, files).map_err(|failure| {
             if warnings == Warnings::Json {
                 output::note(as_json(&[failure.warnings, failure.errors].concat()));
                 return CliError::silent(1);
@@ -435,20 +469,31 @@ impl Context {
     /// Loads the project for `up`, and warns about likely mistakes, because users run `up` rather
     /// than `check`.
     pub(crate) fn load_for_up(&self, selection: ServiceSelection<'_>) -> Result<Project, CliError> {
+        self.load_with_secrets(selection, self.steps_for_up())
+    }
+
+    /// Like [`Self::load_for_up`], but runs no command of a secret: each build runs its own.
+    pub(crate) fn load_to_build(
+        &self,
+        selection: ServiceSelection<'_>,
+    ) -> Result<Project, CliError> {
+        self.load(selection, self.steps_for_up(), Warnings::Shown)
+    }
+
+    fn steps_for_up(&self) -> Steps {
         // The load below reports the errors in the files, and connecting reports the others.
         let endpoint = self.look_for_file_context().and_then(|()| self.endpoint());
         let is_local = matches!(endpoint, Ok(Endpoint::Unix(_)));
-        let steps = Steps {
+        Steps {
             // Only the node's own host can tell which files exist.
             lint_for_up: is_local,
             ..Steps::default()
-        };
-        self.load(selection, steps, Warnings::Shown)
+        }
     }
 
     /// Loads the project for a command that creates containers.
     pub(crate) fn load_to_run(&self, selection: ServiceSelection<'_>) -> Result<Project, CliError> {
-        self.load(selection, Steps::default(), Warnings::Shown)
+        self.load_with_secrets(selection, Steps::default())
     }
 
     /// Loads the names in the project. Errors that would keep services from running are ignored.
@@ -467,6 +512,7 @@ impl Context {
 
     /// Returns the digest of the secrets and configs of each service that has some. There is nothing
     /// to compare if they cannot be read: a running project does not need their files any more.
+    /// Commands are not run for this either.
     pub(crate) fn content_digests(
         &self,
         names: &ProjectNames,
@@ -477,9 +523,19 @@ impl Context {
         }
         let options =
             self.load_options(ServiceSelection::ALL, Steps::default(), Warnings::Hidden)?;
-        let project = wharfie_compose::load(&options, &self.disk).into_iter();
-        let services = project.flat_map(|project| project.stack.services);
-        Ok(services
+        let Ok(project) = wharfie_compose::load(&options, &self.disk) else {
+            return Ok(BTreeMap::new());
+        };
+        let secrets = project.stack.secrets.values();
+        let unknown = secrets.filter(|secret| secret.content.is_none() && !secret.external);
+        let unknown: BTreeSet<&String> = unknown.map(|secret| &secret.name).collect();
+        Ok((project.stack.services.into_iter())
+            .filter(|(_, spec)| {
+                !spec
+                    .container
+                    .secret_names()
+                    .any(|name| unknown.contains(name))
+            })
             .filter(|(_, spec)| spec.pre_start_of.is_none() && !spec.content_digest.is_empty())
             .map(|(name, spec)| (name, spec.content_digest))
             .collect())

@@ -3,6 +3,7 @@
 //! | module | what it does |
 //! |---|---|
 //! | [`disk`] | reads local and fetched files |
+//! | [`read_once`] | keeps files the same between two loads |
 //! | [`remote`] | fetches files into the user's cache |
 //!
 //! This crate never parses a Compose file, and never lets a fetched project read outside its directory.
@@ -21,4 +22,5 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod disk;
+pub mod read_once;
 pub mod remote;

@@ -63,7 +63,7 @@ pub(super) struct Assembler<'a> {
     /// it.
     pub(super) included_environments: Vec<IncludedEnvironment>,
     /// Directories of fetched files.
-    fetched_directories: Vec<PathBuf>,
+    pub(super) fetched_directories: Vec<PathBuf>,
     /// The size of the files read so far.
     total_bytes: usize,
     /// True if a file contains `!reset` or `!override`, so that tags may be left in the merged tree.

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use wharfie_model::content::SecretBytes;
 use wharfie_syntax::diagnostic::Span;
 
 use crate::files::Files;
@@ -16,6 +17,9 @@ pub(super) struct LoadContext<'a> {
     pub(super) directory: &'a Path,
     pub(super) environment: &'a BTreeMap<String, String>,
     pub(super) included_environments: &'a [IncludedEnvironment],
+    /// The directories of fetched files.
+    pub(super) fetched: &'a [PathBuf],
+    pub(super) secret_outputs: &'a BTreeMap<String, SecretBytes>,
     pub(super) files: &'a dyn Files,
     pub(super) steps: Steps,
 }
@@ -23,10 +27,23 @@ pub(super) struct LoadContext<'a> {
 impl LoadContext<'_> {
     /// Returns the variables of the (possibly included) project whose file contains the span.
     pub(super) fn variables_at(&self, span: Span) -> &BTreeMap<String, String> {
-        let mut included = self.included_environments.iter();
-        included
-            .find(|project| project.files.contains(&span.file))
+        self.included_at(span)
             .map_or(self.environment, |project| &project.variables)
+    }
+
+    /// Returns the directory of the (possibly included) project whose file contains the span.
+    pub(super) fn directory_at(&self, span: Span) -> &Path {
+        self.included_at(span)
+            .map_or(self.directory, |project| project.directory.as_path())
+    }
+
+    pub(super) fn is_fetched(&self, path: &Path) -> bool {
+        self.fetched.iter().any(|root| path.starts_with(root))
+    }
+
+    fn included_at(&self, span: Span) -> Option<&IncludedEnvironment> {
+        let mut included = self.included_environments.iter();
+        included.find(|project| project.files.contains(&span.file))
     }
 }
 
@@ -34,5 +51,6 @@ impl LoadContext<'_> {
 pub(super) struct IncludedEnvironment {
     /// The indexes of the project's files, as used in their spans.
     pub(super) files: Range<u32>,
+    pub(super) directory: PathBuf,
     pub(super) variables: BTreeMap<String, String>,
 }

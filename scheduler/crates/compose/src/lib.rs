@@ -64,6 +64,7 @@ mod reach;
 mod remote;
 mod resolve;
 mod schema;
+mod secret_command;
 mod section;
 pub mod settings;
 mod short;
@@ -85,7 +86,8 @@ pub use lint::{Group, Lints, Rule, UnknownRule};
 pub use options::{LoadOptions, Purpose, Resources, Source, Steps};
 pub use project::{FileContext, Project};
 pub use remote::{FetchError, Fetched, Remote, RemoteError, Repository, is_remote};
-pub use resolve::{Dockerfile, ServiceBuild};
+pub use resolve::{Dockerfile, MAX_CONTENT_BYTES, ServiceBuild};
+pub use secret_command::SecretCommand;
 pub use short::command_line::{CommandLine, split as split_command};
 pub use template::{TemplateError, Variable};
 
@@ -181,6 +183,7 @@ fn load_into(
     let mut model = assembler.assemble(documents, &scope);
     let variables = std::mem::take(&mut assembler.interpolation.variables);
     let included_environments = std::mem::take(&mut assembler.included_environments);
+    let fetched = std::mem::take(&mut assembler.fetched_directories);
     if assembler.is_incomplete {
         return None;
     }
@@ -198,6 +201,8 @@ fn load_into(
         directory: &options.project_directory,
         environment: &environment,
         included_environments: &included_environments,
+        fetched: &fetched,
+        secret_outputs: &options.secret_outputs,
         files,
         steps: options.steps,
     };
@@ -236,6 +241,7 @@ fn load_into(
     } else {
         Default::default()
     };
+    let secret_commands = secret_command::find_all(&model, &context, problems);
     let project = Project {
         name,
         written_name,
@@ -243,6 +249,7 @@ fn load_into(
         stack,
         builds,
         base_builds,
+        secret_commands,
         warnings: Vec::new(),
         excluded_services: selection.excluded_services().map(str::to_owned).collect(),
         disabled: selection.disabled,

@@ -6,7 +6,13 @@
 //! [`remove_merge_tags`] removes them at the end.
 
 use super::document::{Node, Tag, Value};
-use super::schema::{Attribute, ListMerge, Schema, ShortSyntax, TEXT_MAP};
+use super::schema::{Attribute, ListMerge, Schema, ShortSyntax, TEXT_MAP, extension};
+
+const EXTENSION_KEY: &str = "x-wharfie";
+
+/// How `x-wharfie` is merged: like any other extension, except that a secret's `command` is replaced. Two lists of
+/// arguments would otherwise be joined into a command that nobody wrote.
+static EXTENSION: Schema = Schema::Object(extension::SECRET);
 
 /// Merges `over` over `base`.
 pub(super) fn merge(schema: &Schema, base: Node, over: Node) -> Node {
@@ -57,6 +63,9 @@ pub(super) fn remove_merge_tags(node: &mut Node) {
 }
 
 fn attribute<'a>(attributes: &'a [Attribute], key: &str) -> &'a Schema {
+    if key == EXTENSION_KEY {
+        return &EXTENSION;
+    }
     attributes
         .iter()
         .find(|attribute| attribute.name == key)
@@ -171,15 +180,14 @@ pub(super) fn deduplicate(items: Vec<Node>, merge: ListMerge) -> Vec<Node> {
 
 /// Keeps a port restricted when it is listed again, for example by an override file.
 fn keep_source_ranges(earlier: &Node, later: &mut Node) {
-    const EXTENSION: &str = "x-wharfie";
     const SETTING: &str = "source_ranges";
-    let Some(ranges) = earlier.get(EXTENSION).and_then(|it| it.get(SETTING)) else {
+    let Some(ranges) = earlier.get(EXTENSION_KEY).and_then(|it| it.get(SETTING)) else {
         return;
     };
-    if later.get(EXTENSION).is_none_or(Node::is_null) {
-        later.set(EXTENSION, Node::map([], ranges.span));
+    if later.get(EXTENSION_KEY).is_none_or(Node::is_null) {
+        later.set(EXTENSION_KEY, Node::map([], ranges.span));
     }
-    if let Some(settings) = later.get_mut(EXTENSION)
+    if let Some(settings) = later.get_mut(EXTENSION_KEY)
         && settings.get(SETTING).is_none()
     {
         settings.set(SETTING, ranges.clone());

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use wharfie_model::content::SecretBytes;
 use wharfie_model::dependency::Dependencies;
 
 /// Input of [`load`](crate::load), gathered by the cli.
@@ -20,6 +21,8 @@ pub struct LoadOptions {
     pub name_directory: Option<PathBuf>,
     /// The process's environment, which takes precedence over `.env`.
     pub environment: BTreeMap<String, String>,
+    /// The outputs of the commands of secrets, by their key. See [`Project::pending_secrets`](crate::Project::pending_secrets).
+    pub secret_outputs: BTreeMap<String, SecretBytes>,
     /// Active profiles; `*` enables all.
     pub profiles: Vec<String>,
     /// Services named on the command line: their profiles become active, and the project consists of them

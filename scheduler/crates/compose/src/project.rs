@@ -9,6 +9,7 @@ use crate::canonical::{self, Canonical};
 use crate::document::Node;
 use crate::options::Steps;
 use crate::resolve::{self, ServiceBuild};
+use crate::secret_command::SecretCommand;
 use crate::template::Variable;
 
 /// The cluster that a project is meant for: `context` in the top-level `x-wharfie`.
@@ -32,6 +33,8 @@ pub struct Project {
     pub builds: BTreeMap<String, ServiceBuild>,
     /// The builds of other services that provide base images for `builds`.
     pub base_builds: BTreeMap<String, ServiceBuild>,
+    /// The commands of secrets, by the secret's key.
+    pub secret_commands: BTreeMap<String, SecretCommand>,
     pub warnings: Vec<Diagnostic>,
     /// Services without an active profile, with their profiles.
     pub disabled: BTreeMap<String, Vec<String>>,
@@ -54,6 +57,15 @@ impl Project {
     /// Returns the canonical form that `config` prints.
     pub fn canonical(&self) -> Canonical<'_> {
         Canonical::new(&self.model, self.steps)
+    }
+
+    /// Returns the commands whose output the stack lacks. It cannot be deployed until there are none.
+    pub fn pending_secrets(&self) -> Vec<&SecretCommand> {
+        let is_pending = |command: &&SecretCommand| {
+            let secret = self.stack.secrets.get(&command.secret);
+            secret.is_some_and(|secret| secret.content.is_none())
+        };
+        self.secret_commands.values().filter(is_pending).collect()
     }
 
     /// Returns the names of all services, including the jobs generated from their `pre_start`

@@ -35,7 +35,9 @@ use super::context::LoadContext;
 use super::diagnostic::Problems;
 use super::document::{Entry, Node};
 use super::normalize::Selection;
+use super::secret_command;
 pub use build::{Dockerfile, ServiceBuild};
+pub use files::MAX_CONTENT_BYTES;
 pub(super) use pre_start::step_name;
 
 /// Resolves the parts of a stack.
@@ -58,7 +60,7 @@ pub(super) fn stack(
         problems,
         selection,
     };
-    let secrets = resolver.contents("secrets");
+    let mut secrets = resolver.contents("secrets");
     let configs = resolver.contents("configs");
     let networks = resolver.networks();
     let volumes = resolver.volumes();
@@ -66,7 +68,12 @@ pub(super) fn stack(
     let mut services = resolver.services(&secrets, &configs);
     resolver.pre_start(&mut services);
     resolver.check_autoscaled(&services);
-    let builds = resolver.builds(&secrets);
+    let commands = secret_command::find_all(model, context, resolver.problems);
+    let builds = resolver.builds(&secrets, &commands);
+    // Such a command runs only if its image is built.
+    secrets.retain(|key, _| {
+        !commands.contains_key(key) || !secret_command::is_only_for_builds(model, key)
+    });
     let mut stack = Stack {
         name: context.name.to_owned(),
         services,

@@ -15,6 +15,7 @@ mod model;
 mod page;
 mod property;
 mod route_rules;
+mod secret_commands;
 mod selection;
 mod source_ranges;
 mod values;

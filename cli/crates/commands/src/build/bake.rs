@@ -131,7 +131,9 @@ fn target<'a>(
         },
         cache_from: &build.cache_from,
         cache_to: &build.cache_to,
-        secret: build.secrets.keys().map(|id| format!("id={id}")).collect(),
+        secret: (build.secrets.keys().chain(build.secret_commands.keys()))
+            .map(|id| format!("id={id}"))
+            .collect(),
         ssh: &build.ssh,
         network: build.network.as_deref(),
         extra_hosts: hosts.collect(),

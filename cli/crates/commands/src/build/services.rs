@@ -31,7 +31,8 @@ pub(crate) async fn build_services(
     let mut fetched = Vec::new();
     for (service, build) in builds {
         let failed = |error: CliError| error.context(format!("cannot build service {service}"));
-        let prepared = fetched_request(context, build).await;
+        let build = with_secret_outputs(context, build).map_err(failed)?;
+        let prepared = fetched_request(context, &build).await;
         let (mut request, files) = prepared.map_err(failed)?;
         request.limits = limits.clone();
         fetched.extend(files);
@@ -100,7 +101,8 @@ pub(crate) async fn fetched_request(
         Some(url) => {
             let mut options = BuildRequest {
                 args: build.args.clone(),
-                secrets: build.secrets.clone(),
+                // One of them may be the token for the repository.
+                secrets: with_secret_outputs(context, build)?.secrets,
                 ..BuildRequest::default()
             };
             for ssh in &build.ssh {
@@ -117,6 +119,16 @@ pub(crate) async fn fetched_request(
         error
     })?;
     Ok((request, files))
+}
+
+/// Returns the build with the secrets that come from commands.
+fn with_secret_outputs(context: &Context, build: &ServiceBuild) -> Result<ServiceBuild, CliError> {
+    let mut complete = build.clone();
+    for (id, command) in &build.secret_commands {
+        let output = context.secret_commands.output(command)?;
+        complete.secrets.insert(id.clone(), output);
+    }
+    Ok(complete)
 }
 
 /// Returns the local paths that a build opens. A build does not follow symlinks inside a context.

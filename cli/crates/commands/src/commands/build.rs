@@ -77,7 +77,7 @@ impl Args {
             Some(path) if path.starts_with(['.', '/']) => Err(CliError::new(format!(
                 "`build` takes service names, but {path} is a directory"
             ))),
-            _ => context.load_for_up(selection),
+            _ => context.load_to_build(selection),
         }
         .map_err(|error| self.advise(error))?;
         project.builds.append(&mut project.base_builds);

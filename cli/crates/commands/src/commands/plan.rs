@@ -113,7 +113,7 @@ impl Args {
             if context.global.dry_run {
                 output::would(format!("write {}", path.display()));
             } else {
-                plan::write(path, request, &answer)?;
+                plan::write(context, path, request, &answer)?;
             }
         }
         Ok(answer.plan)

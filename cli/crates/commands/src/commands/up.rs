@@ -291,7 +291,7 @@ impl Args {
         context: &Context,
     ) -> Result<(Option<Client>, DeployRequest), CliError> {
         if let Some(file) = &self.plan_file {
-            return Ok((context.existing_node().await?, plan::read(file)?));
+            return Ok((context.existing_node().await?, plan::read(context, file)?));
         }
         let selection = ServiceSelection::new(&self.services, dependencies(self.no_deps));
         let mut project = context.load_for_up(selection)?;
@@ -341,7 +341,7 @@ impl Args {
         context: &Context,
         file: &Path,
     ) -> Result<PreparedDeployment, CliError> {
-        let mut request = plan::read(file)?;
+        let mut request = plan::read(context, file)?;
         let images = images(&request.stack);
         request.registry_auth = credentials::for_images(images.iter().map(String::as_str));
         request.options.start = self.start();

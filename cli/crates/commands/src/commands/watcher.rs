@@ -27,7 +27,7 @@ use wharfie_api_types::docker::container::ContainerSummary;
 use wharfie_api_types::docker::image::ImageSummary;
 use wharfie_api_types::x::stack::ServicesRequest;
 use wharfie_client::Client;
-use wharfie_compose::{WatchAction, WatchTrigger};
+use wharfie_compose::{Steps, WatchAction, WatchTrigger};
 use wharfie_model::quantity::plural;
 use wharfie_output as output;
 
@@ -40,7 +40,7 @@ use crate::deploy::ServiceAction;
 use crate::docker;
 use crate::error::CliError;
 use crate::progress::Intent;
-use crate::project::{Context, OrphanSelection, ServiceSelection};
+use crate::project::{Context, OrphanSelection, ServiceSelection, Warnings};
 
 /// Short enough to feel immediate, long enough for an editor to finish writing.
 const SCAN_INTERVAL: Duration = Duration::from_millis(500);
@@ -85,7 +85,8 @@ impl Watcher {
         services: &[String],
         redeploy: Redeploy,
     ) -> Result<Self, CliError> {
-        let project = context.load_to_run(ServiceSelection::with_dependencies(services))?;
+        let selection = ServiceSelection::with_dependencies(services);
+        let project = context.load(selection, Steps::default(), Warnings::Shown)?;
         let mut watches = Vec::new();
         for (service, rules) in project.watch_triggers() {
             if !services.is_empty() && !services.contains(&service) {

@@ -65,6 +65,7 @@ impl Assembler<'_> {
         self.set_default_contexts(&mut model, &included_scope);
         self.included_environments.push(IncludedEnvironment {
             files: first_file..self.problems.source_count(),
+            directory: included_scope.directory,
             variables: included_scope.environment,
         });
         model.remove("name");

@@ -2,11 +2,22 @@
 
 use crate::diagnostic::Problems;
 use crate::document::Entry;
+use crate::secret_command;
 
 pub(super) fn check_resource(section: &str, key: &str, entry: &Entry, problems: &mut Problems) {
     let node = &entry.node;
     let singular = section.trim_end_matches('s');
+    let command = secret_command::setting(node).filter(|_| section == "secrets");
+    if let Some(command) = command.filter(|it| secret_command::parse(it).is_none()) {
+        let title = format!("`command` of secret `{key}` must be a command");
+        let help = "write a shell command or a list of arguments";
+        problems.error(command.span, title).set_help(help);
+    }
     if node.get_bool("external") == Some(true) {
+        if let Some(command) = command {
+            let title = format!("secret `{key}` is external and cannot have `command`");
+            problems.error(command.span, title).set_code("conflict");
+        }
         let others = node.entries().filter(|(key, entry)| {
             !matches!(*key, "external" | "name")
                 && !key.starts_with("x-")
@@ -30,7 +41,8 @@ pub(super) fn check_resource(section: &str, key: &str, entry: &Entry, problems: 
         let sources = ["file", "environment", "content"]
             .iter()
             .filter(|source| node.get(source).is_some())
-            .count();
+            .count()
+            + usize::from(command.is_some());
         if sources != 1 {
             let problem = if sources == 0 {
                 "no source"
@@ -38,7 +50,7 @@ pub(super) fn check_resource(section: &str, key: &str, entry: &Entry, problems: 
                 "more than one source"
             };
             let allowed = if section == "secrets" {
-                "`file` or `environment`"
+                "`file`, `environment` or `x-wharfie.command`"
             } else {
                 "`file`, `environment` or `content`"
             };

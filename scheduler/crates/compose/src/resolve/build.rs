@@ -11,6 +11,7 @@ use super::limits::ulimits;
 use super::{Contents, Resolver, flag, size, text, text_map, texts};
 use crate::document::Node;
 use crate::remote::is_remote;
+use crate::secret_command::SecretCommand;
 
 /// The `build` section of a service. Paths are absolute.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -42,6 +43,8 @@ pub struct ServiceBuild {
     pub depends_on: BTreeSet<String>,
     /// Build secrets, keyed by the id that the Dockerfile uses.
     pub secrets: BTreeMap<String, SecretBytes>,
+    /// The build secrets that come from commands, which run just before the build.
+    pub secret_commands: BTreeMap<String, SecretCommand>,
     /// `default`, `ID=SOCKET`
     pub ssh: Vec<String>,
     pub extra_hosts: Vec<(String, HostAddress)>,
@@ -74,13 +77,17 @@ impl Default for Dockerfile {
 
 impl Resolver<'_> {
     /// Resolves the builds of all services that have `build`.
-    pub(super) fn builds(&mut self, secrets: &Contents) -> BTreeMap<String, ServiceBuild> {
+    pub(super) fn builds(
+        &mut self,
+        secrets: &Contents,
+        commands: &BTreeMap<String, SecretCommand>,
+    ) -> BTreeMap<String, ServiceBuild> {
         let mut builds = BTreeMap::new();
         for (name, service) in self.section("services") {
             let Some(node) = service.get("build").filter(|build| !build.is_null()) else {
                 continue;
             };
-            if let Some(build) = self.build(name, service, node, secrets) {
+            if let Some(build) = self.build(name, service, node, secrets, commands) {
                 builds.insert(name.to_owned(), build);
             }
         }
@@ -93,6 +100,7 @@ impl Resolver<'_> {
         service: &Node,
         node: &Node,
         secrets: &Contents,
+        commands: &BTreeMap<String, SecretCommand>,
     ) -> Option<ServiceBuild> {
         let context = text(node, "context")?;
         let remote_context = is_remote(&context).then(|| context.clone());
@@ -143,7 +151,10 @@ impl Resolver<'_> {
             network,
             depends_on: services.map(str::to_owned).collect(),
             contexts,
-            secrets: build_secrets(node, secrets),
+            secrets: granted(node, |key| {
+                secrets.get(key)?.content.clone().map(SecretBytes::new)
+            }),
+            secret_commands: granted(node, |key| commands.get(key).cloned()),
             ssh: texts(node, "ssh"),
             extra_hosts: self.extra_hosts(node),
             shm_size: size(node, "shm_size"),
@@ -160,15 +171,14 @@ impl Resolver<'_> {
     }
 }
 
-/// Returns the contents of the granted secrets. If a required secret is missing, the build detects
-/// it.
-fn build_secrets(node: &Node, secrets: &Contents) -> BTreeMap<String, SecretBytes> {
+/// Looks up the granted secrets, and returns them by the id that the Dockerfile uses. If a required
+/// secret is missing, the build detects it.
+fn granted<T>(node: &Node, look_up: impl Fn(&str) -> Option<T>) -> BTreeMap<String, T> {
     let grants = node.get("secrets").map(Node::items).unwrap_or_default();
-    let content = |grant: &Node| {
+    let entry = |grant: &Node| {
         let source = grant.get_str("source")?;
         let id = grant.get_str("target").unwrap_or(source);
-        let content = secrets.get(source)?.content.clone()?;
-        Some((id.to_owned(), SecretBytes::new(content)))
+        Some((id.to_owned(), look_up(source)?))
     };
-    grants.iter().filter_map(content).collect()
+    grants.iter().filter_map(entry).collect()
 }

@@ -11,9 +11,10 @@ use wharfie_syntax::value;
 use super::{Contents, Resolver, flag, text, text_map};
 use crate::document::Node;
 use crate::options::Purpose;
+use crate::secret_command;
 
 /// Size limit for contents, which raft replicates. Swarm limits a config to 1000 KiB.
-const MAX_CONTENT_BYTES: usize = 1024 * 1024;
+pub const MAX_CONTENT_BYTES: usize = 1024 * 1024;
 
 impl Resolver<'_> {
     pub(super) fn contents(&mut self, section: &str) -> Contents {
@@ -54,12 +55,17 @@ impl Resolver<'_> {
     /// Reports template errors early, since they would prevent containers from starting.
     fn check_template(&mut self, key: &str, node: &Node, spec: &ContentSpec) {
         let content = spec.content.as_ref().filter(|_| spec.is_template);
+        let Some(Err(reason)) = content.map(|content| content_template::check(content)) else {
+            return;
+        };
         let sources = ["file", "environment", "content"];
-        if let Some(Err(reason)) = content.map(|content| content_template::check(content))
-            && let Some(source) = sources.iter().find_map(|source| node.get(source))
-        {
+        if let Some(source) = sources.iter().find_map(|source| node.get(source)) {
             let title = format!("the template `{key}` is invalid: {reason}");
             self.problems.error(source.span, title);
+        } else if let Some(command) = secret_command::setting(node) {
+            // The reason may quote the output.
+            let title = format!("the command of secret `{key}` printed an invalid template");
+            self.problems.error(command.span, title);
         }
     }
 
@@ -87,6 +93,9 @@ impl Resolver<'_> {
                 return None;
             };
             (value.clone().into_bytes(), variable)
+        } else if let Some(command) = secret_command::setting(node) {
+            let output = self.context.secret_outputs.get(key)?;
+            (output.reveal().to_vec(), command)
         } else {
             let content = node.get("content")?;
             (content.as_str()?.to_owned().into_bytes(), content)

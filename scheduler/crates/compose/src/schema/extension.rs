@@ -125,7 +125,10 @@ static VOLUME: &[Attribute] = &[
     supported("snapshot", &one_of(&["before-update"])),
 ];
 
-pub(crate) static SECRET: &[Attribute] = &[supported("allow", &ONE_OR_MORE)];
+pub(crate) static SECRET: &[Attribute] = &[
+    supported("allow", &ONE_OR_MORE),
+    supported("command", &COMMAND),
+];
 
 pub(crate) static AUTOSCALE: &[Attribute] = &[
     supported("min", &COUNT),

@@ -34,6 +34,11 @@ impl LocalFiles {
         let mut warnings = Vec::new();
         for (section, kind) in [("secrets", "secret"), ("configs", "config")] {
             for (name, definition) in entries(section) {
+                if !definition["x-wharfie"]["command"].is_null() {
+                    warnings.push(format!(
+                        "the command of the {kind} `{name}` is published, but not the files that it reads: anyone who runs the project is asked to run it"
+                    ));
+                }
                 if let Some(path) = definition["file"].as_str() {
                     let path = shown(path);
                     warnings.push(format!(

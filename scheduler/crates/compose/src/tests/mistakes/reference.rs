@@ -195,7 +195,7 @@ fn volumes_secrets_and_configs() {
     3 | secrets: {token: }
       |           ^^^^^
       |
-    help: set one of `file` or `environment`, or `external: true`
+    help: set one of `file`, `environment` or `x-wharfie.command`, or `external: true`
     ");
     assert_snapshot!(shown("services:\n  web: {image: nginx, secrets: [token]}\nsecrets: {token: {file: a, environment: B}}\n"), @"
     error: secret `token` has more than one source
@@ -204,7 +204,7 @@ fn volumes_secrets_and_configs() {
     3 | secrets: {token: {file: a, environment: B}}
       |           ^^^^^
       |
-    help: set one of `file` or `environment`, or `external: true`
+    help: set one of `file`, `environment` or `x-wharfie.command`, or `external: true`
 
     error: secret `token`: a cannot be read: no such file
      --> compose.yaml:3:25
