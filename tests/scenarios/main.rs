@@ -78,6 +78,7 @@ mod over_ssh;
 mod partitions;
 mod parts;
 mod pauses;
+mod port_forward;
 mod process;
 mod propagation;
 mod quorum;

@@ -56,6 +56,8 @@ pub(super) fn ports() -> Table<Find, Listener<Port>> {
                 "tcp 0.0.0.0:8443", "api/src/ui.rs", Tcp(8443)),
             listener("[`wharfie ui`](#api), on 127.0.0.1", "no no yes no no",
                 "tcp 127.0.0.1:8081", "commands/src/commands/ui.rs", Tcp(8081)),
+            listener("[`wharfie port-forward`](../how-to/operating.md#forward-a-port), on localhost", "no no yes no no",
+                r"tcp (127.0.0.1|\[::1\]):8091", "commands/src/commands/port_forward/local.rs", Tcp(8091)),
             listener("[Registry](#registry), from `registry`", "yes yes yes yes yes",
                 "tcp .*:5000", "distribution/src/registry.rs", Tcp(5000)),
             listener("[Metrics](#metrics), from `metrics-addr`", "yes yes yes yes yes",

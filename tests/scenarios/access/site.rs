@@ -91,6 +91,7 @@ impl Site {
         site.manager().wharfie("token rm bob").succeeds();
         let link = site.spawn("ui --port 8081", "token=");
         site.link_token = link.split_once("token=").unwrap().1.to_owned();
+        site.spawn("-p app port-forward web 8091:80", "Forwarding");
         site.start_build();
         site
     }

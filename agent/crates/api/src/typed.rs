@@ -17,7 +17,9 @@ use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::SendError;
 
-use crate::endpoint::body::{Archive, Bodies, BuildLines, Created, Empty, Json, Lines, Log};
+use crate::endpoint::body::{
+    Archive, Bodies, BuildLines, Created, Empty, Json, Lines, Log, Relayed,
+};
 use crate::error::EngineError;
 use crate::request::ApiRequest;
 use crate::response::{self, ApiResult};
@@ -148,6 +150,12 @@ impl<T> ResponseBody for BuildLines<T> {
 }
 
 impl ResponseBody for Archive {
+    fn into_response(self) -> ApiResult {
+        Ok(self.0)
+    }
+}
+
+impl ResponseBody for Relayed {
     fn into_response(self) -> ApiResult {
         Ok(self.0)
     }

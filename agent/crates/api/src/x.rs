@@ -25,6 +25,7 @@ mod linked_paths;
 pub(crate) mod login;
 mod overview;
 mod plan;
+mod port_forward;
 mod pull_override;
 mod restored_workers;
 pub(crate) mod route;

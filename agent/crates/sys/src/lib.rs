@@ -45,6 +45,7 @@ pub mod proc;
 pub mod rolling_log;
 pub mod tasks;
 pub mod tcp_diag;
+pub mod tcp_relay;
 pub mod time_format;
 pub mod tls_files;
 pub mod tree;

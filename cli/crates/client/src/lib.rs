@@ -481,6 +481,12 @@ impl Client {
         Ok(self.upgrade(path, request).await?.connection)
     }
 
+    /// Like [`Self::hijack`], for a request without a body.
+    pub async fn open_stream(&self, path: &str) -> Result<Hijacked, ApiError> {
+        let request = build_request(Method::POST, path, None)?;
+        Ok(self.upgrade(path, request).await?.connection)
+    }
+
     /// Like [`Self::hijack`], and asks the node to confirm the end of the output.
     pub async fn attach(&self, path: &str, body: &impl Serialize) -> Result<Attached, ApiError> {
         let mut request = build_request(Method::POST, path, Some(encode(path, body)?))?;

@@ -45,6 +45,7 @@ mod pause;
 mod plan;
 mod plugin;
 mod port;
+mod port_forward;
 mod prune;
 mod ps;
 mod publish;
@@ -114,6 +115,7 @@ pub(crate) enum Command {
     Ls(ls::Args),
     Images(images::Args),
     Port(port::Args),
+    PortForward(port_forward::Args),
     Top(top::Args),
     Stats(stats::Args),
     Watch(watch::Args),
@@ -192,6 +194,7 @@ impl Command {
             Self::Ls(args) => args.run(context).await,
             Self::Images(args) => args.run(context).await,
             Self::Port(args) => args.run(context).await,
+            Self::PortForward(args) => args.run(context).await,
             Self::Top(args) => args.run(context).await,
             Self::Wait(args) => args.run(context).await,
             Self::Alert(args) => args.run(context).await,

@@ -56,6 +56,12 @@ impl CliError {
         causes.any(|cause| matches!(cause.downcast_ref(), Some(ApiError::DryRun)))
     }
 
+    /// Returns the HTTP status, if the node responded with an error.
+    pub(crate) fn status(&self) -> Option<u16> {
+        let mut causes = self.cause.iter().flat_map(anyhow::Error::chain);
+        causes.find_map(|cause| cause.downcast_ref::<ApiError>()?.status())
+    }
+
     /// Adds the action that was in progress when the error occurred.
     pub(crate) fn context(mut self, action: impl Into<String>) -> Self {
         self.cause = self.cause.map(|cause| cause.context(action.into()));

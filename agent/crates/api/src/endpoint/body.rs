@@ -27,5 +27,8 @@ pub(crate) struct BuildLines<T>(pub(crate) Response<Body>, pub(crate) PhantomDat
 /// A tar archive.
 pub(crate) struct Archive(pub(crate) Response<Body>);
 
+/// A connection that is upgraded to carry a TCP connection: see [`wharfie_sys::tcp_relay`].
+pub(crate) struct Relayed(pub(crate) Response<Body>);
+
 /// Container output in Docker's stream format.
 pub(crate) struct Log(pub(crate) Response<Body>);

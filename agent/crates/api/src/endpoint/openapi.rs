@@ -10,7 +10,7 @@ use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 use wharfie_api_types::docker::ErrorResponse;
 
-use super::body::{Archive, BuildLines, Created, Empty, Json, Lines, Log};
+use super::body::{Archive, BuildLines, Created, Empty, Json, Lines, Log, Relayed};
 use super::tests::resolve;
 use super::{
     Access, ClusterEndpoint, DataEndpoint, Endpoint, HostEndpoint, StackEndpoint, ViewEndpoint,
@@ -74,6 +74,13 @@ impl<T: JsonSchema> Content for BuildLines<T> {
 impl Content for Archive {
     fn describe(_: &mut SchemaGenerator) -> Option<Value> {
         Some(json!({ "application/x-tar": {} }))
+    }
+}
+
+impl Content for Relayed {
+    const STATUS: u16 = 101;
+    fn describe(_: &mut SchemaGenerator) -> Option<Value> {
+        None
     }
 }
 

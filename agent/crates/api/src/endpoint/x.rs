@@ -45,7 +45,7 @@ use wharfie_model::cluster::Secret;
 use wharfie_model::id::ContainerId;
 use wharfie_model::run::FormerContainer;
 
-use super::body::{Archive, BuildLines, Created, Empty, Json, Lines, Log};
+use super::body::{Archive, BuildLines, Created, Empty, Json, Lines, Log, Relayed};
 use super::declare::{described_endpoints, endpoints};
 
 endpoints! {
@@ -351,7 +351,7 @@ described_endpoints! {
 }
 
 described_endpoints! {
-    /// Transfers of volumes, images and build contexts, and builds.
+    /// Transfers of volumes, images and build contexts, builds, and forwarded ports.
     enum DataEndpoint {
         /// Returns the data of a volume.
         BackUpVolume { name } = GET "/x/volumes/{name}/archive",
@@ -401,6 +401,10 @@ described_endpoints! {
         RollBackData { name } = POST "/x/stacks/{name}/restore",
             state: Lookup, node: Manager, token: Deny, session: Deny, peer: Deny,
             request: Json<DataRollbackRequest>, response: Json<DataRollback>;
+        /// Connects to a TCP port in a container. After the upgrade, each side sends frames of a 16-bit big-endian length and data, and ends with an empty one.
+        ForwardPort { id } = POST "/x/containers/{id}/forward",
+            state: Lookup, node: ContainerHost(id), token: Deny, session: Deny, peer: Allow,
+            query: [port], request: Empty, response: Relayed;
         /// Returns the files of an image.
         ImageFiles = GET "/x/images/files",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Deny,

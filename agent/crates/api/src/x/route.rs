@@ -84,6 +84,7 @@ pub(crate) async fn data(
         E::TakeSnapshots => backups::create(&context, request.json().await?).await,
         E::RestoreSnapshots => snapshots::restore::run(&context, request.json().await?).await.map(Json),
         E::RollBackData { name } => snapshots::before_update::restore(&context, name, request.json().await?).await.map(Json),
+        E::ForwardPort { id } => super::port_forward::forward(context, request, id).await,
         E::ImageFiles => images::files(&context, &request).await,
         E::ImageArchive => images::save(context, &request),
         E::TransferImage => images::transfer(context, &request),

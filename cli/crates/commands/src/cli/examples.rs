@@ -93,6 +93,19 @@ const EXAMPLES: &[(&str, &[Example])] = &[
         ],
     ),
     (
+        "port-forward",
+        &[
+            (
+                "Reach port 5432 of the db service at localhost:15432",
+                "port-forward db 15432:5432",
+            ),
+            (
+                "Forward port 80 to any free local port, and 9090 to 9090",
+                "port-forward web :80 9090",
+            ),
+        ],
+    ),
+    (
         "run",
         &[
             (

@@ -34,6 +34,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
             "top",
             "stats",
             "port",
+            "port-forward",
             "attach",
             "cp",
             "ls",
