@@ -92,6 +92,7 @@ mod restarts;
 mod restore;
 mod rootless;
 mod schedules;
+mod schema;
 mod secret_commands;
 mod semantics;
 mod service_addresses;

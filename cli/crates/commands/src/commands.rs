@@ -60,6 +60,7 @@ mod rollback;
 mod rollout;
 mod run;
 mod scale;
+mod schema;
 mod secret;
 mod source;
 mod start;
@@ -112,6 +113,7 @@ pub(crate) enum Command {
     #[command(alias = "convert")]
     Config(config::Args),
     Check(check::Args),
+    Schema(schema::Args),
     Ls(ls::Args),
     Images(images::Args),
     Port(port::Args),
@@ -191,6 +193,7 @@ impl Command {
             Self::Pull(args) => args.run(context).await,
             Self::Config(args) => args.run(context).await,
             Self::Check(args) => args.run(context),
+            Self::Schema(args) => args.run(),
             Self::Ls(args) => args.run(context).await,
             Self::Images(args) => args.run(context).await,
             Self::Port(args) => args.run(context).await,

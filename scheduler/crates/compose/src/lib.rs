@@ -54,6 +54,7 @@ pub mod dotenv;
 mod environment;
 mod files;
 mod interpolate;
+pub mod json_schema;
 mod lint;
 mod log_options;
 mod merge;

@@ -176,7 +176,7 @@ impl LogFormat {
     }
 }
 
-static FILE: Schema = Schema::Object(SETTINGS);
+pub(crate) static FILE: Schema = Schema::Object(SETTINGS);
 
 /// Accepts the notations of Compose files and of `daemon.json`.
 static ULIMITS: Schema = Schema::Map(&Schema::Either(

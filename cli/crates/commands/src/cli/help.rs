@@ -71,7 +71,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
     ),
     (
         "Other Commands",
-        &["migrate", "completion", "version", "help"],
+        &["migrate", "completion", "schema", "version", "help"],
     ),
 ];
 
