@@ -89,7 +89,11 @@ impl PeerImages {
             Err(reason) => (Answers::default(), Some(reason.to_string())),
         };
         let mut all = answers.images.iter().map(|(image, _)| image).chain(&local);
-        let running = all.find(|it| !it.is_cached && deployed.is_some_and(|of| of.pin == it.pin));
+        let running = all.find(|it| {
+            !it.is_cached
+                && deployed
+                    .is_some_and(|of| it.pin.digest == of.pin.digest && it.pin.is_same(&of.pin))
+        });
         let running = running.cloned();
         let local = local.map(|image| (image, self.membership.node().clone()));
         let image = choose(local, answers.images, doubt.is_none());
@@ -130,7 +134,16 @@ impl PeerImages {
     ) -> Result<Lookup<Arc<Image>>, PeerImageError> {
         let Lookup { image, warning } = self.resolve_with_builds(name, None).await;
         let image = match image.filter(|it| it.pin.digest.is_none()) {
-            Some(image) => match self.pull_unnamed(&image.pin.id, platform).await {
+            Some(image) => match self
+                .pull_unnamed(
+                    image
+                        .pin
+                        .id_for(&platform.architecture)
+                        .unwrap_or(&image.pin.id),
+                    platform,
+                )
+                .await
+            {
                 Err(PeerImageError::Image(ImageError::Platform { .. })) => None,
                 pulled => Some(pulled?),
             },
@@ -153,8 +166,8 @@ impl PeerImages {
             return Ok(image);
         }
         let name = id.parse().map_err(ImageError::from)?;
-        let (id, digest) = (id.to_owned(), None);
-        (self.pull(&ImagePin { id, digest }, &name, platform, &Progress::new())).await
+        let pin = ImagePin::new(id.to_owned(), None);
+        self.pull(&pin, &name, platform, &Progress::new()).await
     }
 
     /// Lists another node's [own images](wharfie_image::Images::own_images). Returns `None` if it does not

@@ -131,10 +131,7 @@ async fn follow(
         Ok(image) => image.map_err(|error| ErrorChain(&error).to_string())?,
         Err(_) => return Err("the registry did not respond in time".to_owned()),
     };
-    let pin = ImagePin {
-        id: image.id.to_string(),
-        digest: Some(image.digest.to_string()),
-    };
+    let pin = image.into_pin();
     if container
         .pin
         .as_ref()

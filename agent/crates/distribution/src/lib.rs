@@ -72,7 +72,7 @@ use thiserror::Error;
 use tokio::sync::{Semaphore, watch};
 use wharfie_cluster::Membership;
 use wharfie_cluster::peer::{Caller, Handler, RequiredRole, Router};
-use wharfie_image::{Digest, Image, ImageError, Images, Reference};
+use wharfie_image::{Digest, Image, ImageError, Images, Platform, Reference};
 use wharfie_model::image::{ImagePin, ResolvedImage, registry_of};
 use wharfie_sys::body::Body;
 use wharfie_sys::time_format::unix_seconds;
@@ -106,6 +106,8 @@ pub enum PeerImageError {
     /// A node may have another image under the same name.
     #[error("no node has {image} with the deployed ID {id}")]
     NotFound { image: String, id: String },
+    #[error("the image of {image} for {platform} can only come from its registry")]
+    OnlyInRegistry { image: String, platform: Platform },
     /// Some nodes have the image, and all of them failed to send it.
     #[error("cannot pull {image} from another node: {reason}")]
     Failed { image: String, reason: String },
@@ -259,7 +261,7 @@ impl PeerImages {
         let content = format!("{:?}", (&image.config.diff_ids, &image.config.defaults));
         LocalImage {
             content: Digest::of(content.as_bytes()).to_string(),
-            pin: pin_of(image, name),
+            pin: pin_of(&self.images, image, name),
             updated: image.updated,
             pushed: self.images.pushed_at(name),
             is_cached: self.images.is_cached(&image.id)
@@ -280,16 +282,17 @@ where
 }
 
 /// Pins a name to an image. The digest is the one that the registry of that name has for the image.
-pub fn pin_of(image: &Image, name: &str) -> ImagePin {
-    let name: Option<Reference> = name.parse().ok();
+pub fn pin_of(images: &Images, image: &Image, text: &str) -> ImagePin {
+    let name: Option<Reference> = text.parse().ok();
     let wanted = name.as_ref().and_then(Reference::digest);
-    let digest = (image.digests.iter())
+    let by_digest = (image.digests.iter())
         .filter(|known| name.as_ref().is_some_and(|name| known.is_beside(name)))
-        .filter_map(Reference::digest)
-        .find(|digest| wanted.is_none_or(|wanted| wanted == *digest))
-        .map(ToString::to_string);
+        .find(|known| wanted.is_none_or(|wanted| Some(wanted) == known.digest()));
     ImagePin {
         id: image.id.to_string(),
-        digest,
+        digest: by_digest
+            .and_then(Reference::digest)
+            .map(ToString::to_string),
+        variants: images.variants(image, text, by_digest),
     }
 }

@@ -80,6 +80,12 @@ impl ResolveResponse {
         if reference.looks_like_id() && !image.pin.id.starts_with(name) {
             return None;
         }
+        // The proof covers one platform. If the name demands exact content, the others come from the registry.
+        if reference.looks_like_id() || reference.digest().is_some() {
+            let own = Some(image.pin.id.clone());
+            let others = image.pin.variants.values_mut().filter(|id| **id != own);
+            others.for_each(|id| *id = None);
+        }
         let claimed = (image.pin.digest.take()).and_then(|digest| digest.parse().ok());
         let digest = reference.digest().copied().or(claimed);
         let proven = digest.filter(|digest| proof.proves(digest, &id));
@@ -134,7 +140,11 @@ fn may_pull(state: &State, node: &NodeId, image: &str) -> bool {
         .node_tasks(node)
         .filter(|task| !task.status.state.is_terminal())
         .filter_map(|task| spec_of(state, task))
-        .any(|spec| spec.container.pins().any(|pin| pin.id == image))
+        .any(|spec| {
+            spec.container
+                .pins()
+                .any(|pin| pin.ids().any(|id| id == image))
+        })
 }
 
 impl PeerImages {

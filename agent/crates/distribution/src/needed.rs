@@ -43,8 +43,8 @@ fn needed(state: &State, requester: &NodeId, asked: &BTreeSet<String>) -> Option
     }
     keys.extend(
         pins.iter()
-            .flat_map(|pin| pin.digest.iter().chain([&pin.id]))
-            .cloned(),
+            .flat_map(|pin| pin.ids().chain(pin.digest.as_deref()))
+            .map(str::to_owned),
     );
     let running = state
         .tasks

@@ -69,16 +69,21 @@ impl PeerImages {
         platform: &Platform,
         progress: &Progress,
     ) -> Result<Arc<Image>, PeerImageError> {
+        let (text, platform) =
+            &variant(pin, platform).ok_or_else(|| PeerImageError::OnlyInRegistry {
+                image: name.to_string(),
+                platform: platform.clone(),
+            })?;
         let not_found = || PeerImageError::NotFound {
             image: name.to_string(),
-            id: pin.id.clone(),
+            id: (*text).to_owned(),
         };
-        let id: ImageId = pin.id.parse().map_err(|_| not_found())?;
+        let id: ImageId = text.parse().map_err(|_| not_found())?;
         let busy_deadline = Instant::now() + BUSY_TIMEOUT;
         let is_new = !self.images.contains(&id);
         let (mut attempt, mut last_error) = (1, None);
         loop {
-            let providers = self.providers(&pin.id).await?;
+            let providers = self.providers(text).await?;
             let sources = self.find_sources(providers.clone(), &id).await;
             if sources.nodes.is_empty() {
                 return Err(match sources.error.or(last_error) {
@@ -142,6 +147,7 @@ impl PeerImages {
                 exposed_ports: image.exposed_ports,
                 // Nodes inspect the image itself.
                 platforms: Vec::new(),
+                variants: image.pin.variants,
                 layers: Vec::new(),
             })
         });
@@ -167,9 +173,9 @@ impl PeerImages {
             reference: name.to_string(),
         };
         let newest = self.newest(&text).await.ok_or_else(unknown)?;
-        let id = &newest.pin.id;
+        let id = (newest.pin.id_for(&platform.architecture)).unwrap_or(&newest.pin.id);
         if let Ok(image) = self.images.resolve(&text)
-            && image.id.to_string() == *id
+            && image.id.to_string() == id
         {
             let status = format!("Status: Image is up to date for {name}");
             progress.status(None, status);
@@ -242,6 +248,18 @@ fn failed(name: &Reference, reason: String) -> PeerImageError {
         image: name.to_string(),
         reason,
     }
+}
+
+/// Returns the ID of the pinned image for a platform, and the platform that this image must suit. Returns `None` if
+/// only the registry knows the ID.
+fn variant<'a>(pin: &'a ImagePin, wanted: &Platform) -> Option<(&'a str, Platform)> {
+    let Some((platform, id)) = pin.variant_for(&wanted.architecture) else {
+        return Some((&pin.id, wanted.clone()));
+    };
+    // A 64-bit node may get a 32-bit image.
+    let older =
+        (platform.parse::<Platform>().ok()).filter(|it| it.architecture != wanted.architecture);
+    Some((id?, older.unwrap_or_else(|| wanted.clone())))
 }
 
 /// Returns the name that the image was deployed with, and its registry digest.

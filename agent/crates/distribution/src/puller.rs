@@ -191,7 +191,21 @@ impl Puller {
             return self.peer_images.resolve_hosted(&reference).await;
         }
         let options = self.options(&reference, request).await?;
-        self.images.resolve_remote(&reference, &options).await
+        let resolved = self.images.resolve_remote(&reference, &options).await;
+        // Other nodes may run an image that this one cannot, and placement must know which.
+        if let Err(ImageError::Platform { offered, .. }) = &resolved
+            && request.platform.is_none()
+            && self.peer_images.is_in_cluster()
+            && let Some(other) = offered.iter().find(|platform| platform.os == "linux")
+        {
+            let platform = Some(other.clone());
+            let options = PullOptions {
+                platform,
+                ..options
+            };
+            return self.images.resolve_remote(&reference, &options).await;
+        }
+        resolved
     }
 
     async fn ensure_pinned(
@@ -199,7 +213,13 @@ impl Puller {
         request: ImageRequest<'_>,
         pin: &ImagePin,
     ) -> Result<Arc<Image>, ImageError> {
-        if let Ok(image) = self.images.resolve(&pin.id) {
+        let architecture = request
+            .platform
+            .cloned()
+            .unwrap_or_else(Platform::host)
+            .architecture;
+        let id = pin.id_for(&architecture);
+        if let Some(Ok(image)) = id.map(|id| self.images.resolve(id)) {
             return Ok(image);
         }
         let name: Reference = request.image.parse()?;
@@ -210,6 +230,7 @@ impl Puller {
         // different ID.
         if let Some(reference) = &by_digest
             && let Ok(image) = self.images.resolve(&reference.canonical())
+            && (id.is_some() || image.id.to_string() != pin.id)
         {
             return Ok(image);
         }

@@ -50,7 +50,14 @@ impl PeerImages {
         spec: &ContainerSpec,
     ) -> Result<(), Box<dyn Error + Send + Sync>> {
         let is_in_registry = pin.digest.is_some() && !self.hosts(&spec.image);
-        if !is_in_registry {
+        if is_in_registry {
+            return Ok(());
+        }
+        // The node that takes over may have another architecture than this one.
+        for (platform, id) in pin.known_variants() {
+            self.pull_unnamed(id, &platform.parse()?).await?;
+        }
+        if pin.variants.is_empty() {
             let platform = spec
                 .platform
                 .as_deref()

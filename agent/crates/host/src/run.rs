@@ -430,7 +430,11 @@ impl LinuxHost {
     /// Returns the image that the task names, for a container whose record is damaged.
     fn image_of_spec(&self, run: &Run) -> Result<Arc<Image>, OpError> {
         let spec = &run.task.spec;
-        let name = spec.pin.as_ref().map_or(&spec.image, |pin| &pin.id);
+        let architecture = wharfie_image::Platform::host().architecture;
+        let name = spec.pin.as_ref().map_or(spec.image.as_str(), |pin| {
+            let id = pin.id_for(&architecture);
+            id.unwrap_or(&spec.image)
+        });
         Ok(self.drivers.images.resolve(name)?)
     }
 

@@ -57,6 +57,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, Shared, WeakShared};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::sync::Semaphore;
+use wharfie_model::image::{ImagePin, Variants};
 use wharfie_sys::error_chain::ErrorChain;
 use wharfie_sys::tasks::blocking;
 
@@ -98,6 +99,7 @@ mod store;
 mod transfer;
 mod upgrade;
 mod usage;
+mod variants;
 
 pub use archive::SaveOptions;
 pub use build_cache::{CacheForm, CachePlace, ImportedCache, Link, Records};
@@ -229,8 +231,21 @@ pub struct RemoteImage {
     /// Exposed ports, such as `80/tcp`.
     pub exposed_ports: BTreeSet<String>,
     pub platforms: Vec<Platform>,
+    /// The same platforms, with the image IDs that are known.
+    pub variants: Variants,
     /// The diff ID of each layer, and its compressed size in bytes. Empty if no registry sent them.
     pub layers: Vec<(Digest, u64)>,
+}
+
+impl RemoteImage {
+    /// Returns the pin with which every node gets this image for its platform.
+    pub fn into_pin(self) -> ImagePin {
+        ImagePin {
+            id: self.id.to_string(),
+            digest: Some(self.digest.to_string()),
+            variants: self.variants,
+        }
+    }
 }
 
 /// Options of `docker import`.

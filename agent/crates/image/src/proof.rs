@@ -148,7 +148,7 @@ fn verify(
     }
 }
 
-fn read_document(store: &ContentStore, digest: &Digest) -> Option<Vec<u8>> {
+pub(super) fn read_document(store: &ContentStore, digest: &Digest) -> Option<Vec<u8>> {
     let size = store.blob_path(digest).metadata().ok()?.len();
     (size <= MAX_MANIFEST_BYTES).then(|| store.read(digest).ok())?
 }

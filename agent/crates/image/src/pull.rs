@@ -24,6 +24,7 @@ use super::{
     RemoteImage,
 };
 use crate::metadata::{ImageRecord, LayerRecord, LayerRecords};
+use crate::variants;
 
 /// The manifest and the config of an image, before its layers are pulled.
 struct ResolvedImage {
@@ -39,14 +40,18 @@ struct ResolvedImage {
     document: (String, u64),
     /// All platforms in the index.
     platforms: Vec<Platform>,
+    /// The platform under which the index lists this image, or else the one in its config.
+    platform: Platform,
 }
 
 impl ResolvedImage {
     fn into_remote_image(self) -> RemoteImage {
         let sizes = self.manifest.layers.iter().map(|layer| layer.size);
+        let id = Digest::of(&self.config_json);
         RemoteImage {
+            variants: variants::collect(&self.platforms, [(&self.platform, id)]),
             layers: self.config.diff_ids.iter().copied().zip(sizes).collect(),
-            id: Digest::of(&self.config_json),
+            id,
             digest: self.digest,
             document: Some(self.document),
             exposed_ports: self.config.defaults.exposed_ports,
@@ -195,7 +200,7 @@ impl Images {
         let media_type = fetched.content_type.clone().unwrap_or_default();
         let document = (media_type, fetched.body.len() as u64);
         let mut indexes = Vec::new();
-        let mut platforms = Vec::new();
+        let (mut platforms, mut listed_as) = (Vec::new(), None);
         let manifest = loop {
             let FetchedManifest {
                 body, content_type, ..
@@ -212,6 +217,8 @@ impl Images {
                     // Attestations have the platform `unknown/unknown`.
                     platforms.extend(offered.filter(|platform| platform.os != "unknown"));
                     let selected = select(&index, &wanted, reference)?;
+                    let entry = manifest::select(&index, &wanted);
+                    listed_as = entry.and_then(|entry| entry.platform.clone()).or(listed_as);
                     fetched = registry.manifest(&selected.to_string()).await?;
                 }
             }
@@ -237,6 +244,7 @@ impl Images {
             platforms.push(config.platform.clone());
         }
         Ok(ResolvedImage {
+            platform: listed_as.unwrap_or_else(|| config.platform.clone()),
             manifest,
             manifest_json: fetched.body,
             indexes,

@@ -1,8 +1,14 @@
 //! The image that a service's image name was resolved to, and the registry of an image name.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::time::Timestamp;
+
+/// The platforms for which an image exists, as `os/architecture[/variant]`, each with the ID of its image. The
+/// ID is absent where only the registry knows it.
+pub type Variants = BTreeMap<String, Option<String>>;
 
 /// The exact image that all containers of one version of a service run, on every node and even if the
 /// tag moves.
@@ -15,6 +21,9 @@ pub struct ImagePin {
     /// `sha256:…`, the registry's digest for all platforms. Absent if the image came from no registry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<String>,
+    /// The platforms for which the image exists. Empty if they are unknown.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub variants: Variants,
 }
 
 /// The image that a name was last resolved to.
@@ -47,15 +56,120 @@ pub fn mount_pin_key(service: &str, image: &str) -> String {
 }
 
 impl ImagePin {
+    /// Creates a pin for an image whose platforms are unknown.
+    pub fn new(id: String, digest: Option<String>) -> Self {
+        let variants = Variants::new();
+        Self {
+            id,
+            digest,
+            variants,
+        }
+    }
+
     /// Returns whether both pins refer to the same image, possibly for different platforms.
     pub fn is_same(&self, other: &Self) -> bool {
-        self.id == other.id || self.digest.is_some() && self.digest == other.digest
+        let is_rebuilt = |(platform, id): (&str, &str)| matches!(other.variants.get(platform), Some(Some(other)) if other != id);
+        self.digest.is_some() && self.digest == other.digest
+            || self.id == other.id && !self.known_variants().any(is_rebuilt)
+    }
+
+    /// Returns whether this pin can stand in for another: it is the same image, for at least the same platforms.
+    pub fn covers(&self, other: &Self) -> bool {
+        let has = |platform| self.variants.contains_key(platform);
+        self.is_same(other) && other.variants.keys().all(has)
+    }
+
+    /// Returns the image's IDs for all platforms, as far as they are known. An ID may appear twice.
+    pub fn ids(&self) -> impl Iterator<Item = &str> {
+        let others = self.known_variants().map(|(_, id)| id);
+        others.chain([self.id.as_str()])
+    }
+
+    /// Returns each platform whose image ID is known, with that ID.
+    pub fn known_variants(&self) -> impl Iterator<Item = (&str, &str)> {
+        (self.variants.iter())
+            .filter_map(|(platform, id)| Some((platform.as_str(), id.as_deref()?)))
+    }
+
+    /// Returns whether a Linux node with this architecture can run the image. An unknown image may run anywhere.
+    pub fn runs_on(&self, architecture: &str) -> bool {
+        self.variants.is_empty() || self.variant_for(architecture).is_some()
+    }
+
+    /// Returns the ID of the image that a node with this architecture uses, or `None` if only the registry knows it.
+    pub fn id_for(&self, architecture: &str) -> Option<&str> {
+        match self.variant_for(architecture) {
+            Some((_, id)) => id,
+            None => Some(&self.id),
+        }
+    }
+
+    /// Returns the platform of the image that runs on an architecture, and its ID if that is known.
+    pub fn variant_for(&self, architecture: &str) -> Option<(&str, Option<&str>)> {
+        // Not every 64-bit processor runs 32-bit programs, so they are only tried if there is no other image.
+        let older = match architecture {
+            "amd64" if self.variants.len() == 1 => "386",
+            "arm64" if self.variants.len() == 1 => "arm",
+            _ => architecture,
+        };
+        let runs = |platform: &str| {
+            let mut parts = platform.split('/');
+            parts.next() == Some("linux")
+                && parts
+                    .next()
+                    .is_some_and(|it| it == architecture || it == older)
+        };
+        let variants = self
+            .variants
+            .iter()
+            .map(|(platform, id)| (platform.as_str(), id.as_deref()));
+        variants
+            .filter(|(platform, _)| runs(platform))
+            .min_by_key(|(_, id)| id.is_none())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Parses `amd64=a arm64`: the architectures of an image with their IDs. The first one is the pin's own.
+    fn pin(text: &str) -> ImagePin {
+        let variant = |word: &str| match word.split_once('=') {
+            Some((architecture, id)) => (format!("linux/{architecture}"), Some(id.to_owned())),
+            None => (format!("linux/{word}"), None),
+        };
+        let variants: Vec<_> = text.split(' ').map(variant).collect();
+        ImagePin {
+            id: variants[0].1.clone().unwrap(),
+            digest: None,
+            variants: variants.into_iter().collect(),
+        }
+    }
+
+    #[test]
+    fn each_architecture_gets_its_own_image() {
+        let image = pin("amd64=a arm64=b s390x arm/v7");
+        assert_eq!(image.id_for("amd64"), Some("a"));
+        assert_eq!(image.id_for("arm64"), Some("b"));
+        assert_eq!(image.id_for("s390x"), None);
+        assert!(image.runs_on("s390x") && !image.runs_on("riscv64"));
+        assert!(ImagePin::new("a".into(), None).runs_on("riscv64"));
+    }
+
+    #[test]
+    fn a_32_bit_image_is_only_tried_if_there_is_no_other() {
+        assert!(pin("386=a").runs_on("amd64") && pin("arm/v7=a").runs_on("arm64"));
+        assert!(!pin("amd64=a arm/v7").runs_on("arm64"));
+    }
+
+    #[test]
+    fn an_image_differs_if_one_of_its_platforms_was_rebuilt() {
+        let both = pin("amd64=a arm64=b");
+        assert!(!both.is_same(&pin("amd64=a arm64=c")));
+        assert!(both.covers(&pin("amd64=a")));
+        assert!(pin("amd64=a").is_same(&both) && !pin("amd64=a").covers(&both));
+    }
 
     #[test]
     fn the_first_part_is_a_registry_when_it_cannot_be_a_path() {

@@ -23,7 +23,7 @@ pub(super) fn update(
     // Services with different pull policies may resolve a name differently: the new result takes
     // precedence.
     let changed: Vec<_> = resolved
-        .filter(|(key, pin)| images.get(key).is_none_or(|known| !known.pin.is_same(pin)))
+        .filter(|(key, pin)| images.get(key).is_none_or(|known| !known.pin.covers(pin)))
         .collect();
     for (key, pin) in changed {
         let (pin, since) = (pin.clone(), draft.now);
@@ -69,10 +69,10 @@ pub(super) fn pin(spec: &mut ServiceSpec, old: Option<&ServiceSpec>, options: &D
     }
 }
 
-/// Returns the newly resolved image if it differs, otherwise the pinned one.
+/// Returns the newly resolved image if it differs or has gained a platform, otherwise the pinned one.
 fn choose_pin(pinned: Option<&ImagePin>, resolved: Option<&ImagePin>) -> Option<ImagePin> {
     match resolved {
-        Some(resolved) if pinned.is_none_or(|pinned| !pinned.is_same(resolved)) => {
+        Some(resolved) if pinned.is_none_or(|pinned| !pinned.covers(resolved)) => {
             Some(resolved.clone())
         }
         Some(_) | None => pinned.cloned(),
@@ -99,7 +99,7 @@ fn image_differs(state: &State, service: &Service, wanted: Option<&ImagePin>) ->
         .service_tasks(&service.id)
         .filter(|task| task.version == service.version)
         .filter_map(|task| task.status.image_id.as_ref());
-    running.any(|image| **image != *wanted.id)
+    running.any(|image| wanted.ids().all(|id| **image != *id))
 }
 
 /// Returns whether a mounted image resolved to a different image than before.

@@ -208,10 +208,7 @@ fn up_starts_all_exited_containers_except_completed_migrations() {
 }
 
 fn resolved(id: &str, digest: Option<&str>) -> DeployOptions {
-    let pin = ImagePin {
-        id: format!("sha256:{id}"),
-        digest: digest.map(str::to_owned),
-    };
+    let pin = ImagePin::new(format!("sha256:{id}"), digest.map(str::to_owned));
     DeployOptions {
         pins: [("web".to_owned(), pin)].into(),
         ..DeployOptions::default()

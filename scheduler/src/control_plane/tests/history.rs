@@ -302,10 +302,7 @@ fn returns_to_the_serving_version_although_it_was_superseded() {
 
 #[test]
 fn an_image_that_was_rolled_back_is_not_followed_again() {
-    let pin = |id: &str| ImagePin {
-        id: id.into(),
-        digest: None,
-    };
+    let pin = |id: &str| ImagePin::new(id.into(), None);
     let mut world = World::new();
     for id in ["a", "b", "c"] {
         let options = DeployOptions {

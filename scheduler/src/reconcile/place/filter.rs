@@ -1,5 +1,9 @@
 //! Filters nodes by the requirements of a service, independent of their other containers.
 
+use std::sync::Arc;
+
+use wharfie_model::container::ContainerSpec;
+use wharfie_model::image::ImagePin;
 use wharfie_model::node::{Availability, Node, NodeState};
 use wharfie_model::service::ServiceSpec;
 
@@ -9,7 +13,8 @@ use crate::reconcile::place::unschedulable::{IneligibleReason, Unschedulable};
 
 pub(super) struct Filter {
     constraints: Vec<Constraint>,
-    platform: Option<String>,
+    /// Has the platform that the service asks for, and the platforms of its image.
+    container: Arc<ContainerSpec>,
     /// Allowed platforms; matching any one is enough.
     platforms: Vec<String>,
     data: Vec<Requirement>,
@@ -29,7 +34,7 @@ impl Filter {
         });
         Ok(Self {
             constraints: parsed.collect::<Result<_, _>>()?,
-            platform: spec.container.platform.clone(),
+            container: spec.container.clone(),
             platforms: spec.placement.platforms.clone(),
             data: data.to_vec(),
         })
@@ -51,6 +56,7 @@ impl Filter {
             return Some(IneligibleReason::ConstraintNotMet { constraint });
         }
         if let Some(platform) = self
+            .container
             .platform
             .as_deref()
             .filter(|platform| !has_platform(node, platform))
@@ -62,6 +68,12 @@ impl Filter {
         if !self.platforms.is_empty() && !platforms.any(|platform| has_platform(node, platform)) {
             let platform = self.platforms.join(" or ");
             return Some(IneligibleReason::OtherPlatform { platform });
+        }
+        let architecture = canonical_architecture(&node.description.architecture);
+        let is_missing = |image: &ImagePin| !image.runs_on(architecture);
+        if !architecture.is_empty() && self.container.pin.as_ref().is_some_and(is_missing) {
+            let architecture = architecture.to_owned();
+            return Some(IneligibleReason::NoImage { architecture });
         }
         let mut needed = self.data.iter();
         let missing = needed.find(|needed| !needed.nodes.contains(&node.id))?;

@@ -30,6 +30,7 @@ pub(super) struct PlacementRequirements {
     constraints: Vec<String>,
     platform: Option<String>,
     platforms: Vec<String>,
+    image_platforms: Vec<String>,
     pub(super) data: Vec<Requirement>,
     spread: Vec<String>,
 }
@@ -68,7 +69,13 @@ impl PlacementRequirements {
             platforms,
             max_replicas_per_node: _,
         } = spec.placement.clone();
+        let variants = spec
+            .container
+            .pin
+            .iter()
+            .flat_map(|pin| pin.variants.keys());
         Self {
+            image_platforms: variants.cloned().collect(),
             constraints,
             platforms,
             platform: spec.container.platform.clone(),

@@ -1,3 +1,4 @@
+use wharfie_model::image::ImagePin;
 use wharfie_model::node::NodeDescription;
 use wharfie_model::service::Placement;
 
@@ -9,12 +10,16 @@ use crate::reconcile::{ReconcileCache, reconcile};
 use crate::state::draft::IdGenerator;
 
 fn join(world: &mut World, name: &str) {
+    join_with(world, name, "amd64");
+}
+
+fn join_with(world: &mut World, name: &str, architecture: &str) {
     let command = Command::RegisterNode {
         node: NodeId::new(name),
         description: NodeDescription {
             hostname: name.into(),
             os: "linux".into(),
-            architecture: "amd64".into(),
+            architecture: architecture.into(),
             ..NodeDescription::default()
         },
     };
@@ -80,6 +85,99 @@ fn one_of_several_platforms_is_enough() {
         on(&["linux/arm64", "linux/s390x"]),
         "0/2 nodes available: 1 not matching `node.hostname==n2`, 1 not on platform linux/arm64 or linux/s390x",
     );
+}
+
+/// Returns the options of a deployment in which `web` has one image for each of the architectures.
+fn image_for(architectures: &[&str]) -> DeployOptions {
+    let variant = |name: &&str| (format!("linux/{name}"), Some(format!("sha256:{name}")));
+    let pin = ImagePin {
+        variants: architectures.iter().map(variant).collect(),
+        ..ImagePin::new(format!("sha256:{}", architectures[0]), None)
+    };
+    DeployOptions {
+        pins: [("web".to_owned(), pin)].into(),
+        ..DeployOptions::default()
+    }
+}
+
+fn mixed_cluster() -> World {
+    let mut world = World::new();
+    join_with(&mut world, "n1", "amd64");
+    join_with(&mut world, "n2", "arm64");
+    world
+}
+
+/// Returns the nodes that have a running container of `web`.
+fn nodes_of_web(world: &World) -> String {
+    let state = world.plane.state();
+    let web = state.service_named("shop", "web").unwrap();
+    let tasks = state
+        .service_tasks(&web.id)
+        .filter(|task| task.status.state == TaskState::Running);
+    let nodes = BTreeSet::from_iter(tasks.filter_map(|task| Some(task.node.as_ref()?.to_string())));
+    Vec::from_iter(nodes).join(" ")
+}
+
+#[test]
+fn a_service_runs_only_where_its_image_does() {
+    for (architectures, expected) in [
+        (&["amd64"][..], "n1"),
+        (&["arm64"], "n2"),
+        (&["arm64", "amd64"], "n1 n2"),
+        (&["s390x"], ""),
+    ] {
+        for web in ["web v1 x4", "web v1 global"] {
+            let mut world = mixed_cluster();
+            world.up_with(web, image_for(architectures)).unwrap();
+            world.settle();
+            assert_eq!(
+                nodes_of_web(&world),
+                expected,
+                "{web} for {architectures:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn says_for_which_architectures_the_image_is_missing() {
+    let mut world = mixed_cluster();
+    world.up_with("web v1", image_for(&["s390x"])).unwrap();
+    let state = world.plane.state();
+    let (service, task) = (state.services.values().next(), state.tasks.values().next());
+    assert_eq!(
+        place(state, service.unwrap(), task.unwrap())
+            .unwrap_err()
+            .to_string(),
+        "0/2 nodes available: 1 on amd64, for which the image does not exist, \
+         1 on arm64, for which the image does not exist"
+    );
+}
+
+#[test]
+fn an_update_moves_a_service_to_the_architecture_of_its_new_image() {
+    let mut world = mixed_cluster();
+    world.up_with("web v1 x2", image_for(&["amd64"])).unwrap();
+    world.settle();
+    world.up_with("web v1 x2", image_for(&["arm64"])).unwrap();
+    world.finish_update();
+    assert_eq!(nodes_of_web(&world), "n2");
+}
+
+#[test]
+fn an_image_that_gains_a_platform_reaches_its_nodes_without_an_update() {
+    let mut world = mixed_cluster();
+    world
+        .up_with("web v1 global", image_for(&["amd64"]))
+        .unwrap();
+    world.settle();
+    world.take_trace();
+    world
+        .up_with("web v1 global", image_for(&["amd64", "arm64"]))
+        .unwrap();
+    world.settle();
+    assert_eq!(nodes_of_web(&world), "n1 n2");
+    assert!(!world.take_trace().contains("remove"));
 }
 
 #[test]

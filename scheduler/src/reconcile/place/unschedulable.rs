@@ -81,6 +81,10 @@ pub enum IneligibleReason {
     OtherPlatform {
         platform: String,
     },
+    /// The service's image does not exist for the node's architecture.
+    NoImage {
+        architecture: String,
+    },
     MissingData {
         data: Data,
     },
@@ -119,6 +123,9 @@ impl IneligibleReason {
         match self {
             Self::ConstraintNotMet { constraint } => format!("does not match `{constraint}`"),
             Self::OtherPlatform { platform } => format!("platform is not {platform}"),
+            Self::NoImage { architecture } => {
+                format!("the image does not exist for {architecture}")
+            }
             Self::MissingData { data } => format!("does not have the data of {data}"),
             Self::MaxReplicasReached { max } => format!("at `max_replicas_per_node` ({max})"),
             Self::TooFewCpus(Shortage { needed, free }) => {
@@ -185,6 +192,9 @@ impl fmt::Display for IneligibleReason {
             Self::ShuttingDown => f.write_str("shutting down"),
             Self::ConstraintNotMet { constraint } => write!(f, "not matching `{constraint}`"),
             Self::OtherPlatform { platform } => write!(f, "not on platform {platform}"),
+            Self::NoImage { architecture } => {
+                write!(f, "on {architecture}, for which the image does not exist")
+            }
             Self::MissingData { data } => write!(f, "missing the data of {data}"),
             Self::ApartFromContainer { container } => {
                 write!(

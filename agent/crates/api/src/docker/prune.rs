@@ -246,7 +246,7 @@ fn current_images(state: &State) -> BTreeSet<&str> {
     (state.services.values())
         .filter(|service| !service.is_standalone() && service.removal.is_none())
         .flat_map(|service| service.spec.container.pins())
-        .map(|pin| pin.id.as_str())
+        .flat_map(|pin| pin.ids())
         .collect()
 }
 
@@ -285,7 +285,7 @@ fn image_candidates(
         .filter(|_| !include_tagged)
         .filter_map(|service| service.versions.get(&service.rollout.previous?))
         .flat_map(|spec| spec.container.pins())
-        .map(|pin| pin.id.as_str())
+        .flat_map(|pin| pin.ids())
         .collect();
     // A second copy only looks dangling if an image of this node has its name.
     let second_copies = context.images.second_copies();

@@ -137,7 +137,7 @@ pub(super) async fn resolve_all(
                 pin = ask_registry(context, &resolution)
                     .await
                     .ok()
-                    .map(remote_pin);
+                    .map(RemoteImage::into_pin);
             }
             // The stack must not record a rolled-back service's image as the image for the name.
             let is_kept =
@@ -230,7 +230,7 @@ pub(super) async fn resolve_remotely(
     {
         let resolution = Resolution::new(&service.container, logins);
         let answer = ask_registry(context, &resolution).await;
-        answers.insert(name.clone(), answer.map(remote_pin));
+        answers.insert(name.clone(), answer.map(RemoteImage::into_pin));
     }
     answers
 }
@@ -283,9 +283,9 @@ pub(super) async fn resolve(
         PullPolicy::Missing | PullPolicy::Never => false,
     };
     if must_ask_registry {
-        return Ok(Some(remote_pin(
-            context.puller.resolve_remote(request).await?,
-        )));
+        return Ok(Some(
+            context.puller.resolve_remote(request).await?.into_pin(),
+        ));
     }
     let mut local = peer_images.resolve_locally(&spec.image);
     if (resolution.known.as_ref()).is_none_or(|it| it.pin.digest.is_none()) {
@@ -314,7 +314,7 @@ pub(super) async fn resolve(
             return Err(String::new());
         }
         match timeout(REGISTRY_TIMEOUT, context.puller.resolve_remote(request)).await {
-            Ok(Ok(image)) => Ok(remote_pin(image)),
+            Ok(Ok(image)) => Ok(image.into_pin()),
             // Omit the causes, because each node reports the full error when its own pull fails.
             Ok(Err(error)) => Err(error.to_string()),
             Err(_) => Err("the registry did not respond in time".to_owned()),
@@ -364,7 +364,7 @@ pub(super) async fn pull(
         ..resolution.image_request(platform.as_ref(), login.as_ref())
     };
     let image = context.puller.ensure(request).await?;
-    Ok(pin_of(&image, &resolution.spec.image))
+    Ok(pin_of(&context.images, &image, &resolution.spec.image))
 }
 
 /// Resolves an image as Docker Compose does.
@@ -386,7 +386,7 @@ async fn resolve_on_single_host(
         PullPolicy::Never => Some(local?),
         PullPolicy::Missing => local.ok(),
     };
-    Ok(image.map(|image| pin_of(&image, name)))
+    Ok(image.map(|image| pin_of(&context.images, &image, name)))
 }
 
 impl<'a> Resolution<'a> {
@@ -432,14 +432,7 @@ impl<'a> Resolution<'a> {
     }
 
     fn is_known(&self, pin: &ImagePin) -> bool {
-        (self.known.as_ref()).is_some_and(|known| known.pin.is_same(pin))
-    }
-}
-
-fn remote_pin(image: RemoteImage) -> ImagePin {
-    ImagePin {
-        id: image.id.to_string(),
-        digest: Some(image.digest.to_string()),
+        (self.known.as_ref()).is_some_and(|known| known.pin.covers(pin))
     }
 }
 

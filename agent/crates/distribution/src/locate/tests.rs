@@ -27,10 +27,7 @@ fn state(nodes: &str, tasks: &str) -> State {
         let (node, image) = task.split_once('=').unwrap();
         let spec = Arc::new(ServiceSpec {
             container: Arc::new(ContainerSpec {
-                pin: Some(ImagePin {
-                    id: image.to_owned(),
-                    digest: None,
-                }),
+                pin: Some(ImagePin::new(image.to_owned(), None)),
                 ..ContainerSpec::default()
             }),
             ..ServiceSpec::default()
@@ -126,10 +123,7 @@ fn another_node_cannot_claim_a_digest_or_an_id_for_its_own_image() {
 #[test]
 fn the_latest_image_wins_regardless_of_response_order() {
     let image = |node: &str, id: &str, updated: u64| {
-        let pin = ImagePin {
-            id: id.to_owned(),
-            digest: None,
-        };
+        let pin = ImagePin::new(id.to_owned(), None);
         (
             LocalImage {
                 pin,

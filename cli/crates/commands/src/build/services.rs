@@ -5,9 +5,11 @@ use std::path::PathBuf;
 
 use futures::future::try_join_all;
 use serde::de::IgnoredAny;
+use wharfie_api_types::x::node::NodeView;
 use wharfie_build_input::{BuildRequest, TemporaryContext};
 use wharfie_client::{Client, escape};
 use wharfie_compose::{Dockerfile, Project, ServiceBuild};
+use wharfie_image::Platform;
 use wharfie_model::container::Resources;
 
 use super::order::built_bases;
@@ -196,6 +198,25 @@ pub(crate) async fn unbuilt(
     Ok(services)
 }
 
+/// Returns those of a build's `platforms` that a cluster with several architectures needs. Otherwise, as in Docker
+/// Compose, the list is empty: the containers need the image for one platform only.
+async fn platforms_of_nodes(
+    client: &Client,
+    build: &ServiceBuild,
+) -> Result<Vec<String>, CliError> {
+    if build.platforms.is_empty() || build.platform.is_some() {
+        return Ok(Vec::new());
+    }
+    let nodes: Vec<NodeView> = client.get("/x/nodes").await?;
+    let architectures = BTreeSet::from_iter(nodes.iter().map(|node| node.architecture.as_str()));
+    let is_needed = |text: &&String| {
+        let platform = text.parse::<Platform>();
+        architectures.len() > 1
+            && platform.is_ok_and(|it| architectures.contains(it.architecture.as_str()))
+    };
+    Ok(build.platforms.iter().filter(is_needed).cloned().collect())
+}
+
 /// Builds the images that a project needs before its containers start. Returns the services whose
 /// images were built.
 pub(crate) async fn build_for(
@@ -219,10 +240,9 @@ pub(crate) async fn build_for(
             BuildPolicy::Missing => build.always || !exists(client, build).await?,
         };
         if is_wanted {
-            // As in Docker Compose: the containers need the image for one platform only.
             let depends_on = &build.depends_on;
             let build = ServiceBuild {
-                platforms: Vec::new(),
+                platforms: platforms_of_nodes(client, build).await?,
                 ..build.clone()
             };
             wanted.insert(service.clone(), build);

@@ -53,7 +53,9 @@ fn active_images(context: &Context) -> BTreeSet<ImageId> {
         .services
         .values()
         .flat_map(|service| service.spec.container.pins());
-    pins.filter_map(|pin| pin.id.parse().ok()).collect()
+    pins.flat_map(|pin| pin.ids())
+        .filter_map(|id| id.parse().ok())
+        .collect()
 }
 
 async fn collect(

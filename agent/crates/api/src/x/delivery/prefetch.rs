@@ -122,10 +122,10 @@ async fn grant_on_managers(context: &Context, request: &ImagePrefetch) {
 
 /// `POST /x/host/images/grant`
 pub(in crate::x) fn grant(context: &Context, request: &ImagePrefetch) -> Json<()> {
-    context
-        .puller
-        .peer_images()
-        .grant(request.node.clone(), request.pin.id.clone());
+    let peer_images = context.puller.peer_images();
+    for id in request.pin.ids() {
+        peer_images.grant(request.node.clone(), id.to_owned());
+    }
     Json(())
 }
 

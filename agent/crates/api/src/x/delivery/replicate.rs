@@ -13,6 +13,7 @@ use scheduler::state::State;
 use wharfie_image::ImageId;
 use wharfie_model::container::{ContainerSpec, PullPolicy};
 use wharfie_model::id::NodeId;
+use wharfie_model::image::ImagePin;
 use wharfie_model::node::{Availability, NodeState, Role};
 use wharfie_model::service::ServiceSpec;
 
@@ -70,13 +71,33 @@ fn local_images<'a>(
                 let pin = image.pin.as_ref().filter(|pin| {
                     pin.digest.is_none() || context.puller.peer_images().hosts(&image.image)
                 });
-                if let Some(id) = pin.and_then(|pin| pin.id.parse().ok()) {
-                    images.entry(id).or_insert((image, Vec::new())).1.push(spec);
+                for (id, variant) in pin.map(|pin| variants(&image, pin)).unwrap_or_default() {
+                    images
+                        .entry(id)
+                        .or_insert((variant, Vec::new()))
+                        .1
+                        .push(spec);
                 }
             }
         }
     }
     images
+}
+
+/// Returns the image for each platform, with a spec that asks for it on a node of any architecture.
+fn variants(image: &ContainerSpec, pin: &ImagePin) -> BTreeMap<ImageId, ContainerSpec> {
+    let own = (pin.id.as_str(), image.platform.clone());
+    let known = (pin.known_variants()).map(|(platform, id)| (id, Some(platform.to_owned())));
+    let variant = |(id, platform): (&str, Option<String>)| {
+        Some((
+            id.parse().ok()?,
+            ContainerSpec {
+                platform,
+                ..image.clone()
+            },
+        ))
+    };
+    [own].into_iter().chain(known).filter_map(variant).collect()
 }
 
 async fn replicate(
