@@ -41,29 +41,44 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
+// The client on macOS needs only a part of this crate.
+#![cfg_attr(not(target_os = "linux"), allow(dead_code, unused_imports))]
 
-pub mod create;
 pub mod decompress;
-pub mod mirror;
-pub mod pack;
 mod parallel;
-pub mod path;
-pub mod precopy;
-pub mod root_dir;
 pub mod tarball;
-pub mod unpack;
-pub mod walk;
 
 #[cfg(test)]
 mod edits;
 mod owner_map;
-mod root;
 mod sparse;
+
+#[cfg(target_os = "linux")]
+pub mod create;
+#[cfg(target_os = "linux")]
+pub mod mirror;
+#[cfg(target_os = "linux")]
+pub mod pack;
+#[cfg(target_os = "linux")]
+pub mod path;
+#[cfg(target_os = "linux")]
+pub mod precopy;
+#[cfg(target_os = "linux")]
+mod root;
+#[cfg(target_os = "linux")]
+pub mod root_dir;
+#[cfg(target_os = "linux")]
+pub mod unpack;
+#[cfg(target_os = "linux")]
+pub mod walk;
+#[cfg(target_os = "linux")]
 mod writeback;
 
 pub use owner_map::{IdRange, OwnerMap};
-pub use root::{Root, RootOptions};
 pub use sparse::copy_with_holes;
+
+#[cfg(target_os = "linux")]
+pub use self::root::{Root, RootOptions};
 
 #[cfg(test)]
 mod tests;

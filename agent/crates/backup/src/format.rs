@@ -16,9 +16,11 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tar::Header;
 use thiserror::Error;
+#[cfg(target_os = "linux")]
 use wharfie_archive::Root;
 use wharfie_archive::decompress::decompress;
 use wharfie_archive::tarball::{TarEntry, TarError, TarKind, Tarball};
+#[cfg(target_os = "linux")]
 use wharfie_archive::unpack::{Archive, UnpackError, unpack_exactly};
 use wharfie_model::id::NodeId;
 use wharfie_model::sha256::Sha256;
@@ -91,6 +93,7 @@ impl From<TarError> for BackupError {
     }
 }
 
+#[cfg(target_os = "linux")]
 impl From<UnpackError> for BackupError {
     fn from(error: UnpackError) -> Self {
         Self::Unpack(error.into())
@@ -148,6 +151,7 @@ pub fn verify(input: impl Read + Send) -> Result<Manifest, BackupError> {
 /// # Errors
 ///
 /// Returns [`BackupError`]; the root may then have a part of the data.
+#[cfg(target_os = "linux")]
 pub fn unpack_volume(root: &Root, name: &str, input: impl Read + Send) -> Result<(), BackupError> {
     let mut input = decompress(input)?;
     let mut start = Vec::new();
@@ -196,6 +200,7 @@ fn cluster_manifest(start: &[u8]) -> Result<Option<Manifest>, BackupError> {
     }
 }
 
+#[cfg(target_os = "linux")]
 fn unpack_from_cluster(
     root: &Root,
     name: &str,
@@ -263,7 +268,11 @@ pub fn read_with_images<'a>(
             is_over: false,
         };
         take_volume(&name, &mut files)?;
-        while Archive::next_entry(&mut files)?.is_some() {}
+        while files
+            .next_file()
+            .map_err(|error| BackupError::Unpack(error.into()))?
+            .is_some()
+        {}
         next = files.next;
     }
     Err(BackupError::Incomplete)
@@ -322,8 +331,8 @@ pub struct VolumeFiles<'a, 'b> {
     is_over: bool,
 }
 
-impl Archive for VolumeFiles<'_, '_> {
-    fn next_entry(&mut self) -> Result<Option<TarEntry>, UnpackError> {
+impl VolumeFiles<'_, '_> {
+    fn next_file(&mut self) -> Result<Option<TarEntry>, TarError> {
         if self.is_over {
             return Ok(None);
         }
@@ -347,6 +356,13 @@ impl Archive for VolumeFiles<'_, '_> {
             *target = relative.to_vec();
         }
         Ok(Some(entry))
+    }
+}
+
+#[cfg(target_os = "linux")]
+impl Archive for VolumeFiles<'_, '_> {
+    fn next_entry(&mut self) -> Result<Option<TarEntry>, UnpackError> {
+        Ok(self.next_file()?)
     }
 
     fn copy_content(&mut self, file: &mut std::fs::File) -> io::Result<u64> {

@@ -32,6 +32,8 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
+// The client on macOS needs only a part of this crate.
+#![cfg_attr(not(target_os = "linux"), allow(dead_code, unused_imports))]
 
 pub(crate) mod encryption;
 pub mod format;
@@ -42,7 +44,9 @@ use std::path::Path;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
+#[cfg(target_os = "linux")]
 use wharfie_archive::Root;
+#[cfg(target_os = "linux")]
 use wharfie_archive::pack::pack_exactly;
 use wharfie_sys::durable::{self, Durability};
 
@@ -127,10 +131,18 @@ pub fn open<'a>(
 /// # Errors
 ///
 /// Returns the first error of reading or writing.
+#[cfg(target_os = "linux")]
 pub fn pack_directory(directory: &Path, mut output: impl Write) -> io::Result<()> {
     let root = Root::of_host(directory)?;
     pack_exactly(&root, ".", &mut output)?;
     output.write_all(&[0; 1024])
+}
+
+/// Fails, because Docker keeps its volumes in a virtual machine on this system.
+#[cfg(not(target_os = "linux"))]
+pub fn pack_directory(_: &Path, _: impl Write) -> io::Result<()> {
+    let why = "the files of a volume can only be read on the Linux host that has them";
+    Err(io::Error::new(io::ErrorKind::Unsupported, why))
 }
 
 /// Reads the backup passphrase from the first line of a file.

@@ -15,10 +15,13 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
+#[cfg(target_os = "linux")]
 use wharfie_archive::Root;
 use wharfie_archive::decompress::decompress;
+#[cfg(target_os = "linux")]
 use wharfie_archive::path::ContainerPath;
 use wharfie_archive::tarball::starts_with_header;
+#[cfg(target_os = "linux")]
 use wharfie_archive::unpack::{TarStream, UnpackOptions, unpack_with};
 use wharfie_dockerfile::plan::{RemoteSource, parse_remote};
 use wharfie_syntax::source_url::SourceUrl;
@@ -144,6 +147,7 @@ fn unpack(content: impl Read + Send, files: &Path) -> Result<(), ReceiveError> {
 /// # Errors
 ///
 /// [`ReceiveError`] if the archive is damaged.
+#[cfg(target_os = "linux")]
 pub fn unpack_files(content: impl Read, directory: &Path) -> Result<(), ReceiveError> {
     let root = Root::of_host(directory).map_err(failed)?;
     // Users can only create files that they own, and ownership is irrelevant here.
@@ -161,6 +165,16 @@ pub fn unpack_files(content: impl Read, directory: &Path) -> Result<(), ReceiveE
         options,
     );
     unpacked.map_err(failed)
+}
+
+/// Unpacks a tar archive into a directory. The `tar` crate writes nothing outside of it.
+#[cfg(not(target_os = "linux"))]
+pub fn unpack_files(content: impl Read, directory: &Path) -> Result<(), ReceiveError> {
+    let mut archive = tar::Archive::new(content);
+    archive.unpack(directory).map_err(failed)?;
+    // The checksum of a compressed stream comes after the archive's end marker.
+    let rest = io::copy(&mut archive.into_inner(), &mut io::sink());
+    rest.map(drop).map_err(failed)
 }
 
 fn failed(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> ReceiveError {
@@ -181,11 +195,33 @@ pub struct ContextFileError {
 ///
 /// Returns [`ContextFileError`] if the file cannot be read, or is not a regular file.
 pub fn read_context_file(context: &Path, name: &str) -> Result<Option<String>, ContextFileError> {
-    let read = || Root::of_host(context)?.read_text(Path::new(name));
-    read().map_err(|cause| ContextFileError {
+    read_text(context, Path::new(name)).map_err(|cause| ContextFileError {
         name: name.to_owned(),
         cause,
     })
+}
+
+#[cfg(target_os = "linux")]
+fn read_text(context: &Path, path: &Path) -> io::Result<Option<String>> {
+    Root::of_host(context)?.read_text(path)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn read_text(context: &Path, path: &Path) -> io::Result<Option<String>> {
+    use io::ErrorKind::{NotADirectory, NotFound};
+
+    let context = context.canonicalize()?;
+    let file = match wharfie_sys::beneath::resolve(&context, path.strip_prefix("/").unwrap_or(path))
+    {
+        Err(error) if matches!(error.kind(), NotFound | NotADirectory) => return Ok(None),
+        resolved => resolved?,
+    };
+    if !file.is_file() {
+        return Err(io::Error::other("it is not a regular file"));
+    }
+    Ok(Some(
+        String::from_utf8_lossy(&std::fs::read(file)?).into_owned(),
+    ))
 }
 
 /// Returns the contents of a Dockerfile and its `.dockerignore`, or `None` if the Dockerfile does not exist.

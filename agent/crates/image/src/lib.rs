@@ -46,6 +46,8 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
+// The client on macOS needs only a part of this crate.
+#![cfg_attr(not(target_os = "linux"), allow(dead_code, unused_imports))]
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
@@ -62,51 +64,74 @@ use wharfie_sys::error_chain::ErrorChain;
 use wharfie_sys::tasks::blocking;
 
 pub mod annotations;
-mod archive;
 pub mod artifact;
-mod assemble;
-mod build_cache;
-mod built;
-mod collect;
 pub mod config;
 pub mod credentials;
-mod dedup;
-mod delta;
 pub mod digest;
 pub mod error;
-pub mod hosted;
 mod image;
-mod index;
-mod layer;
-mod login;
 mod manifest;
-mod metadata;
-pub mod peer;
 pub mod platform;
-pub mod plugin;
 pub mod progress;
-mod proof;
-mod pull;
-mod push;
-mod recovery;
 pub mod reference;
 mod registry;
 mod removal;
+
+#[cfg(target_os = "linux")]
+mod archive;
+#[cfg(target_os = "linux")]
+mod assemble;
+#[cfg(target_os = "linux")]
+mod build_cache;
+#[cfg(target_os = "linux")]
+mod built;
+#[cfg(target_os = "linux")]
+mod collect;
+#[cfg(target_os = "linux")]
+mod dedup;
+#[cfg(target_os = "linux")]
+mod delta;
+#[cfg(target_os = "linux")]
+pub mod hosted;
+#[cfg(target_os = "linux")]
+mod index;
+#[cfg(target_os = "linux")]
+mod layer;
+#[cfg(target_os = "linux")]
+mod login;
+#[cfg(target_os = "linux")]
+mod metadata;
+#[cfg(target_os = "linux")]
+pub mod peer;
+#[cfg(target_os = "linux")]
+pub mod plugin;
+#[cfg(target_os = "linux")]
+mod proof;
+#[cfg(target_os = "linux")]
+mod pull;
+#[cfg(target_os = "linux")]
+mod push;
+#[cfg(target_os = "linux")]
+mod recovery;
+#[cfg(target_os = "linux")]
 mod second_copy;
+#[cfg(target_os = "linux")]
 mod split;
+#[cfg(target_os = "linux")]
 mod spool;
+#[cfg(target_os = "linux")]
 mod store;
+#[cfg(target_os = "linux")]
 mod transfer;
+#[cfg(target_os = "linux")]
 mod upgrade;
+#[cfg(target_os = "linux")]
 mod usage;
+#[cfg(target_os = "linux")]
 mod variants;
 
-pub use archive::SaveOptions;
-pub use build_cache::{CacheForm, CachePlace, ImportedCache, Link, Records};
-pub use built::{CachedStep, CachedSteps};
 pub use config::{ExecutionParameters, ImageConfig};
 pub use credentials::Credentials;
-pub use dedup::{ComparedLayers, LayerGuard};
 pub use digest::Digest;
 pub use error::archive::ArchiveError;
 pub use error::peer::PeerPullError;
@@ -114,37 +139,48 @@ pub use error::registry::RegistryError;
 pub use error::store::StoreError;
 pub use error::{ErrorKind, ImageError};
 pub use image::{Image, ImageId, UsedImage, UsedImages};
-pub use index::Attestation;
-pub use layer::LayerError;
-pub use layer::deferred::DeferredContents;
 pub use manifest::Descriptor;
 pub use manifest::ManifestError;
 pub use manifest::write::OciIndex;
-pub use metadata::LayerRecords;
-pub use peer::DeltaRequest;
-pub use peer::{BlobError, BlobStream, ImageProviders, PeerManifest, PeerSources};
 pub use platform::Platform;
 pub use progress::{LayerState, Progress, ProgressEvent, ProgressReader};
-pub use proof::DigestProof;
-pub use push::Pushed;
 pub use reference::{Reference, ReferenceError};
 pub use registry::RegistryHosts;
 pub use registry::{ThroughputGuard, client as http_client};
 pub use removal::{ContainerUse, Prune, Pruned, Removal, Removed};
-pub use transfer::{DeltaUpload, MAX_DELTA_BASES};
+
+#[cfg(target_os = "linux")]
+pub use self::{
+    archive::SaveOptions,
+    build_cache::{CacheForm, CachePlace, ImportedCache, Link, Records},
+    built::{CachedStep, CachedSteps},
+    dedup::{ComparedLayers, LayerGuard},
+    index::Attestation,
+    layer::LayerError,
+    layer::deferred::DeferredContents,
+    metadata::LayerRecords,
+    metadata::SecondCopy,
+    peer::DeltaRequest,
+    peer::{BlobError, BlobStream, ImageProviders, PeerManifest, PeerSources},
+    proof::DigestProof,
+    push::Pushed,
+    second_copy::OwnImage,
+    transfer::{DeltaUpload, MAX_DELTA_BASES},
+};
 
 /// What the targets in `tests/fuzz` call. No other crate should use it.
 #[doc(hidden)]
+#[cfg(target_os = "linux")]
 pub mod internal {
     pub use crate::layer::{LayerContent, LayerLimits, unpack as unpack_layer};
     pub use crate::manifest::{Document, IndexEntry, Manifest, select};
 }
 
-pub use metadata::SecondCopy;
-pub use second_copy::OwnImage;
-
+#[cfg(target_os = "linux")]
 use layer::LayerLimits;
+#[cfg(target_os = "linux")]
 use metadata::{LayerRecord, MetadataStore};
+#[cfg(target_os = "linux")]
 use store::ContentStore;
 
 /// Maximum number of concurrent layer downloads across all pulls, like dockerd's
@@ -156,6 +192,7 @@ const MAX_CONCURRENT_UNPACKS: usize = 2;
 const INITIAL_RETRY_BACKOFF: Duration = Duration::from_millis(500);
 
 /// The images stored under one root directory.
+#[cfg(target_os = "linux")]
 pub struct Images {
     store: Arc<ContentStore>,
     limits: LayerLimits,
@@ -184,6 +221,7 @@ pub struct Images {
 }
 
 /// A consistent view of the metadata, with the configs of its images parsed.
+#[cfg(target_os = "linux")]
 #[derive(Default)]
 struct MetadataView {
     metadata: MetadataStore,
@@ -276,6 +314,7 @@ pub struct DiskUsage {
     pub blobs: u64,
 }
 
+#[cfg(target_os = "linux")]
 impl Images {
     /// Opens or creates the store under `root`, repairs corrupt content, and cleans up after an
     /// interrupted process.
@@ -693,6 +732,7 @@ impl Images {
     }
 }
 
+#[cfg(target_os = "linux")]
 impl MetadataView {
     /// Parses the configs that `old` does not have. An image whose config cannot be read is left out,
     /// with a warning.
@@ -738,6 +778,7 @@ impl MetadataView {
 }
 
 /// Rebuilds lost metadata from the content store and warns about names that cannot be restored.
+#[cfg(target_os = "linux")]
 fn recover(store: &ContentStore, used: &UsedImages) -> Result<MetadataStore, StoreError> {
     let used = used().unwrap_or_else(|error| {
 tracing::warn!(error = %ErrorChain(&*error), "cannot restore image names from the containers");
@@ -775,6 +816,7 @@ fn used_layers(used: &UsedImages) -> Option<BTreeSet<PathBuf>> {
     }
 }
 
+#[cfg(target_os = "linux")]
 fn read_config(
     store: &ContentStore,
     id: &ImageId,
@@ -783,6 +825,7 @@ fn read_config(
     Ok((Arc::new(ImageConfig::parse(&json)?), json.into()))
 }
 
+#[cfg(target_os = "linux")]
 impl std::fmt::Debug for Images {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Images")

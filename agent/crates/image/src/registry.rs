@@ -32,6 +32,7 @@ use super::reference::Reference;
 use hosts::{Certificates, Transport};
 
 mod auth;
+#[cfg(target_os = "linux")]
 mod download;
 mod hosts;
 mod throughput;
@@ -39,6 +40,7 @@ mod upload;
 
 pub(super) use upload::Upload;
 
+#[cfg(target_os = "linux")]
 pub(crate) use download::DownloadEvent;
 pub use hosts::RegistryHosts;
 pub use throughput::ThroughputGuard;

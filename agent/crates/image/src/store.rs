@@ -31,6 +31,7 @@ use wharfie_sys::{durable, if_exists};
 
 use super::digest::{Digest, Hashing};
 use super::error::store::StoreError;
+pub(crate) use super::error::store::failed;
 use super::layer::pack::pack;
 use super::layer::{self, LayerContent, LayerError, LayerLimits, UnpackedLayer};
 use super::manifest::Descriptor;
@@ -551,17 +552,4 @@ pub(crate) fn verify_size(file: &Path, blob: &Descriptor) -> Result<(), StoreErr
         expected: blob.size,
         actual: metadata.len(),
     })
-}
-
-pub(crate) fn failed(action: &'static str, path: &Path, source: io::Error) -> StoreError {
-    match source.kind() {
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => StoreError::NoSpace {
-            action: format!("trying to {action} {}", path.display()),
-        },
-        _ => StoreError::Io {
-            action,
-            path: path.to_owned(),
-            source,
-        },
-    }
 }

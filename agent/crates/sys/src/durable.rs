@@ -133,8 +133,13 @@ pub const WRITEBACK_BYTES: u64 = 1 << 20;
 /// wait for. This guarantees nothing, and the later sync reports any errors (sync_file_range(2)).
 #[allow(unsafe_code)]
 pub fn start_writeback(file: &File) {
+    #[cfg(target_os = "linux")]
     // SAFETY: takes an open descriptor and numbers.
-    unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
+    unsafe {
+        libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE)
+    };
+    #[cfg(not(target_os = "linux"))]
+    let _ = file;
 }
 
 /// Concurrent fsync(2) calls share their journal commits and cache flushes.
@@ -152,6 +157,7 @@ pub fn sync_trees(roots: &[PathBuf]) -> io::Result<()> {
     while let Some(path) = pending.pop() {
         let kind = match if_exists::found(fs::symlink_metadata(&path)) {
             // Only the whole file system covers a path that is longer than PATH_MAX.
+            #[cfg(target_os = "linux")]
             Err(error) if error.kind() == io::ErrorKind::InvalidFilename => {
                 return Ok(nix::unistd::syncfs(File::open(
                     path.parent().unwrap_or(&path),

@@ -19,7 +19,9 @@ use std::sync::{OnceLock, mpsc};
 use std::thread;
 
 use futures::future::{BoxFuture, FutureExt as _};
+#[cfg(target_os = "linux")]
 use nix::sched::{CloneFlags, setns};
+#[cfg(target_os = "linux")]
 use nix::unistd::{Pid, gettid};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
@@ -38,6 +40,7 @@ const UPLINK_NAME_SERVER: Ipv4Addr = Ipv4Addr::new(169, 254, 2, 3);
 
 struct HostThread {
     runtime: Handle,
+    #[cfg(target_os = "linux")]
     thread: Pid,
     /// The node's namespace.
     namespace: PathBuf,
@@ -47,6 +50,7 @@ static HOST: OnceLock<HostThread> = OnceLock::new();
 
 /// Leaves one thread in the host's namespace, and moves the caller to the one at `namespace`. The caller must be the only
 /// thread so far.
+#[cfg(target_os = "linux")]
 pub fn leave(namespace: &Path) -> io::Result<()> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let handle = runtime.handle().clone();
@@ -69,6 +73,7 @@ pub fn leave(namespace: &Path) -> io::Result<()> {
 
 /// Enters the node's namespace in a process that a rootless node has started. Does nothing in other
 /// processes.
+#[cfg(target_os = "linux")]
 pub fn follow_node() -> io::Result<()> {
     std::env::var_os(NAMESPACE_VARIABLE).map_or(Ok(()), |path| leave(Path::new(&path)))
 }
@@ -103,6 +108,7 @@ pub fn run<T: Send + 'static>(
 }
 
 /// Makes a few system calls in the host's namespace, and waits for them.
+#[cfg(target_os = "linux")]
 pub fn call<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     let Some(host) = HOST.get().filter(|host| host.thread != gettid()) else {
         return work();
@@ -113,6 +119,7 @@ pub fn call<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
 }
 
 /// Returns the path of a table in the host's namespace, such as `route` (proc_pid_net(5)).
+#[cfg(target_os = "linux")]
 pub fn table(name: &str) -> String {
     match HOST.get() {
         Some(host) => format!("/proc/self/task/{}/net/{name}", host.thread),
@@ -122,6 +129,7 @@ pub fn table(name: &str) -> String {
 
 /// Returns the address at which a container reaches programs on the host. With root, that is its
 /// network's gateway.
+#[cfg(target_os = "linux")]
 pub fn address_behind(gateway: IpAddr) -> IpAddr {
     if !is_rootless() {
         return gateway;

@@ -1,7 +1,7 @@
 //! Linux utilities for the node's other crates: files, clocks, namespaces, netlink, listeners and
 //! errors.
 //!
-//! This crate never depends on another crate of the node.
+//! This crate never depends on another crate of the node. What the client uses also builds for macOS.
 //!
 //! # Example
 //!
@@ -19,10 +19,14 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
+// The client on macOS needs only a part of this crate.
+#![cfg_attr(not(target_os = "linux"), allow(dead_code, unused_imports))]
 
+pub mod beneath;
 pub mod body;
 pub mod certificate;
 pub mod clock;
+#[cfg(target_os = "linux")]
 pub mod companion;
 pub mod disk_usage;
 pub mod durable;
@@ -35,15 +39,20 @@ pub mod host_network;
 pub mod host_paths;
 pub mod http_client;
 pub mod if_exists;
+#[cfg(target_os = "linux")]
 pub mod listener;
 pub mod metadata;
 pub mod namespace;
+#[cfg(target_os = "linux")]
 pub mod nfnetlink;
+#[cfg(target_os = "linux")]
 pub mod nft_batch;
+#[cfg(target_os = "linux")]
 pub mod packet;
 pub mod proc;
 pub mod rolling_log;
 pub mod tasks;
+#[cfg(target_os = "linux")]
 pub mod tcp_diag;
 pub mod tcp_relay;
 pub mod time_format;

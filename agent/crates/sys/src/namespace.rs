@@ -13,7 +13,9 @@ use std::os::unix::fs::MetadataExt;
 use std::sync::{LazyLock, OnceLock};
 use std::thread;
 
+#[cfg(target_os = "linux")]
 use nix::sched::{CloneFlags, setns, unshare};
+#[cfg(target_os = "linux")]
 use nix::unistd::gettid;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -103,6 +105,7 @@ impl NetworkNamespace {
     /// Runs `work` inside the namespace. It may block, and may create sockets for the caller's
     /// runtime. It must not use the runtime's blocking thread pool, because any thread that it
     /// spawns stays in the namespace.
+    #[cfg(target_os = "linux")]
     pub async fn run<T, F>(&self, work: F) -> io::Result<T>
     where
         T: Send + 'static,
@@ -139,6 +142,7 @@ pub struct HeldNamespace {
     _held: std::sync::mpsc::Sender<()>,
 }
 
+#[cfg(target_os = "linux")]
 impl HeldNamespace {
     /// Creates the namespace, and runs `set_up` inside it.
     pub async fn new(set_up: impl FnOnce() -> io::Result<()> + Send + 'static) -> io::Result<Self> {

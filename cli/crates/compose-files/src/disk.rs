@@ -8,7 +8,9 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
+#[cfg(target_os = "linux")]
 use nix::errno::Errno;
+#[cfg(target_os = "linux")]
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 use parking_lot::Mutex;
 use wharfie_compose::{FetchError, Fetched, Files, Remote};
@@ -21,7 +23,15 @@ const MAX_FILE_BYTES: u64 = 16 << 20;
 
 /// Number of attempts to open a file. `RESOLVE_BENEATH` fails with `EAGAIN` if any file on the host
 /// is renamed while it resolves `..`.
+#[cfg(target_os = "linux")]
 const OPEN_TRIES: usize = 32;
+
+/// What a file is opened for.
+#[derive(Clone, Copy)]
+enum Access {
+    Find,
+    Read,
+}
 
 pub struct Disk {
     environment: BTreeMap<String, String>,
@@ -44,22 +54,22 @@ impl Disk {
     /// Fails if the path is in a fetched directory and escapes it. Fetched files never change, so
     /// the result also holds for files that a build opens later.
     pub fn check_confined(&self, path: &Path) -> io::Result<()> {
-        match self.open_fetched(path, OFlag::O_PATH) {
+        match self.open_fetched(path, Access::Find) {
             Some(Err(error)) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => Ok(()),
         }
     }
 
     fn open(&self, path: &Path) -> io::Result<File> {
-        self.open_fetched(path, OFlag::O_RDONLY)
+        self.open_fetched(path, Access::Read)
             .unwrap_or_else(|| File::open(path))
     }
 
     /// Returns `None` for a path that is not in a fetched directory.
-    fn open_fetched(&self, path: &Path, flags: OFlag) -> Option<io::Result<File>> {
+    fn open_fetched(&self, path: &Path, access: Access) -> Option<io::Result<File>> {
         let all_fetched = self.fetched.lock();
         all_fetched.iter().find_map(|(_, Fetched { root, .. })| {
-            Some(open_beneath(root, path.strip_prefix(root).ok()?, flags))
+            Some(open_beneath(root, path.strip_prefix(root).ok()?, access))
         })
     }
 }
@@ -101,7 +111,12 @@ impl Files for Disk {
     }
 }
 
-fn open_beneath(root: &Path, path: &Path, flags: OFlag) -> io::Result<File> {
+#[cfg(target_os = "linux")]
+fn open_beneath(root: &Path, path: &Path, access: Access) -> io::Result<File> {
+    let flags = match access {
+        Access::Find => OFlag::O_PATH,
+        Access::Read => OFlag::O_RDONLY,
+    };
     let root = File::open(root)?;
     let path = Path::new(".").join(path);
     let how = OpenHow::new()
@@ -118,6 +133,11 @@ fn open_beneath(root: &Path, path: &Path, flags: OFlag) -> io::Result<File> {
         }
     }
     Err(Errno::EAGAIN.into())
+}
+
+#[cfg(not(target_os = "linux"))]
+fn open_beneath(root: &Path, path: &Path, _: Access) -> io::Result<File> {
+    File::open(wharfie_sys::beneath::resolve(root, path)?)
 }
 
 /// Reads everything up to the size limit.

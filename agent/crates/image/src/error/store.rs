@@ -1,11 +1,12 @@
 //! Errors of the content store.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use thiserror::Error;
 
 use crate::digest::Digest;
+#[cfg(target_os = "linux")]
 use crate::layer::LayerError;
 
 /// An error while reading or writing the store.
@@ -34,10 +35,12 @@ pub enum StoreError {
     /// An error in a new layer. The cause names the file within the layer.
     #[error("cannot complete the layer")]
     NewLayer(#[source] io::Error),
+    #[cfg(target_os = "linux")]
     #[error("cannot unpack layer {layer}")]
     Layer { layer: Digest, source: LayerError },
 }
 
+#[cfg(target_os = "linux")]
 impl StoreError {
     pub(crate) fn of_layer(layer: Digest, source: LayerError) -> Self {
         match source {
@@ -46,5 +49,18 @@ impl StoreError {
             },
             source => Self::Layer { layer, source },
         }
+    }
+}
+
+pub(crate) fn failed(action: &'static str, path: &Path, source: io::Error) -> StoreError {
+    match source.kind() {
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => StoreError::NoSpace {
+            action: format!("trying to {action} {}", path.display()),
+        },
+        _ => StoreError::Io {
+            action,
+            path: path.to_owned(),
+            source,
+        },
     }
 }

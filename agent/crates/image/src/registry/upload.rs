@@ -19,8 +19,8 @@ use tokio::io::{AsyncReadExt as _, AsyncSeekExt as _};
 use super::{FailedAttempt, Registry, RequestedContent, forbidden};
 use crate::digest::Digest;
 use crate::error::registry::RegistryError;
+use crate::error::store::failed;
 use crate::manifest::Descriptor;
-use crate::store::failed;
 
 /// Chunk size, small enough for a slow connection (1 Mbit/s) to send within the response timeout.
 const PIECE_BYTES: u64 = 3 << 20;

@@ -9,7 +9,7 @@ use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use nix::sys::stat::{major, minor};
+use nix::libc::{dev_t, major, minor};
 use tar::{Builder, EntryType, Header};
 use tokio::sync::OnceCell;
 use tokio_util::io::SyncIoBridge;
@@ -261,9 +261,10 @@ fn header(metadata: &Metadata) -> io::Result<Header> {
         } else {
             EntryType::Block
         });
-        let number = |number: u64| u32::try_from(number).unwrap_or(0);
-        header.set_device_major(number(major(metadata.rdev())))?;
-        header.set_device_minor(number(minor(metadata.rdev())))?;
+        // The types of device numbers differ between Linux and macOS.
+        let device = metadata.rdev() as dev_t;
+        header.set_device_major(major(device) as _)?;
+        header.set_device_minor(minor(device) as _)?;
     }
     Ok(header)
 }

@@ -14,7 +14,6 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
-use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
 use nix::unistd::{Group, Pid, geteuid};
 use wharfie_output as output;
 use wharfie_sys::proc::process::ProcessStat;
@@ -161,8 +160,9 @@ fn replace(path: &Path, text: &str) -> io::Result<()> {
 /// Returns the process that listens on the socket.
 fn listening_node(socket: &Path) -> Option<Pid> {
     let stream = std::os::unix::net::UnixStream::connect(socket).ok()?;
-    let credentials = getsockopt(&stream, PeerCredentials).ok()?;
-    Some(Pid::from_raw(credentials.pid()))
+    stream.set_nonblocking(true).ok()?;
+    let credentials = tokio::net::UnixStream::from_std(stream).ok()?.peer_cred();
+    Some(Pid::from_raw(credentials.ok()?.pid()?))
 }
 
 /// Returns whether the process is running. A zombie (exited, but not yet reaped by its parent) is
