@@ -704,6 +704,11 @@ pub(crate) fn binary() -> &'static str {
     BINARY.get_or_init(|| std::env::var("WHARFIE").unwrap_or_else(|_| built()))
 }
 
+/// Returns the client-only build that is next to the program under test.
+pub(crate) fn client_binary() -> String {
+    format!("{}-cli", binary())
+}
+
 /// Returns the repository root.
 pub(crate) fn root() -> &'static Path {
     Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))

@@ -25,6 +25,10 @@ use wharfie_sys::host_network;
 pub(crate) struct LinuxDaemon;
 
 impl Daemon for LinuxDaemon {
+    fn is_available(&self) -> bool {
+        true
+    }
+
     fn enter_namespaces(&self, exec_root: &Path) -> Result<(), CliError> {
         Ok(rootless::enter(exec_root)?)
     }

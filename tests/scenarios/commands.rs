@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use crate::container::leaves_only_the_default_network;
-use crate::support::{Host, binary};
+use crate::support::{Host, binary, client_binary};
 
 const SLEEP: &str = "    image: busybox:1.35\n    init: true\n    command: sleep 1000000\n";
 
@@ -317,7 +317,7 @@ exec \"$@\"
         let bin = near.path("bin").display().to_string();
         near.shell(&format!(
             "PATH={bin}:$PATH {} -H ssh://ann@far {words}",
-            binary()
+            client_binary()
         ))
     };
     let far_away = wharfie("container run --rm busybox:1.35 echo hello").succeeds();
@@ -325,7 +325,7 @@ exec \"$@\"
     let input = near.shell(&format!(
         "echo input | PATH={}:$PATH {} -H ssh://ann@far container run --rm -i busybox:1.35 cat",
         near.path("bin").display(),
-        binary()
+        client_binary()
     ));
     assert_eq!(input.succeeds().stdout, "input\n");
     wharfie(&format!("-f {} up -d", file.display())).succeeds();

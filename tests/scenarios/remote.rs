@@ -1,7 +1,7 @@
 //! Tests the API from another machine, over TCP with mutual TLS.
 
 use crate::container::leaves_only_the_default_network;
-use crate::support::{Host, binary, docker};
+use crate::support::{Host, client_binary, docker};
 
 /// A CA, and a certificate for each side.
 pub(crate) const CERTIFICATES: &str = r#"
@@ -54,7 +54,7 @@ fn clients_with_a_certificate_work_from_other_machines() {
         "{remote} DOCKER_TLS_VERIFY=1 DOCKER_CERT_PATH={}",
         host.path("client").display()
     );
-    let wharfie = binary();
+    let wharfie = client_binary();
     host.shell(&format!(
         "echo typed | {with_certificate} {wharfie} container run -i --rm busybox:1.35 cat"
     ))

@@ -17,6 +17,9 @@ pub type DaemonFuture<'a> = LocalBoxFuture<'a, Result<(), CliError>>;
 
 /// The node's code, in this process.
 pub trait Daemon {
+    /// Returns whether this program can run a node. The client-only build cannot, and its other methods fail.
+    fn is_available(&self) -> bool;
+
     /// Makes this process root of the namespaces of the user's rootless node. It is called before
     /// any thread is spawned.
     ///

@@ -31,6 +31,13 @@ pub struct CliError {
 pub(crate) const INTERRUPTED: u8 = 130;
 
 impl CliError {
+    /// Returns the error of the client-only build for anything that needs a node on this machine.
+    pub fn client_only() -> Self {
+        Self::new("this build of wharfie is only a client, and cannot run a node on this machine").hint(
+            "Set up a Linux host with `wharfie cluster init USER@HOST`, or select one with `wharfie context use NAME` or `-H ssh://USER@HOST`.",
+        )
+    }
+
     pub(crate) fn new(message: impl Into<String>) -> Self {
         Self::from(anyhow::Error::msg(message.into()))
     }

@@ -107,6 +107,9 @@ fn run(Cli { global, command }: Cli, mut runtime: Builder, daemon: &dyn Daemon) 
     if global.compatibility {
         output::note("warning: --compatibility has no effect: containers are named with `-`");
     }
+    if matches!(command, Command::Agent(_)) && !daemon.is_available() {
+        return Err(CliError::client_only());
+    }
     if let Command::Agent(args) = &command
         && !global.dry_run
     {
@@ -115,9 +118,9 @@ fn run(Cli { global, command }: Cli, mut runtime: Builder, daemon: &dyn Daemon) 
     let runtime = runtime.enable_all().build()?;
     // Boxed, so that the commands are compiled once instead of for each kind of runtime.
     let work: Pin<Box<dyn Future<Output = CommandResult>>> = Box::pin(async {
-        command
-            .run(&Context::new(global)?, daemon, Cli::command)
-            .await
+        let mut context = Context::new(global)?;
+        context.can_start_node = daemon.is_available();
+        command.run(&context, daemon, Cli::command).await
     });
     let outcome = runtime.block_on(work);
     // Do not wait for a thread that is still reading standard input.

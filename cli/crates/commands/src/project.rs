@@ -47,6 +47,8 @@ pub(crate) struct Context {
     pub(crate) secret_commands: SecretCommands,
     environment: BTreeMap<String, String>,
     directory: PathBuf,
+    /// Whether this program contains the node.
+    pub(crate) can_start_node: bool,
     disk: Disk,
     /// The context that the Compose files name, once they have been loaded.
     file_context: OnceLock<FileContext>,
@@ -216,6 +218,7 @@ impl Context {
             destination: OnceLock::new(),
             environment,
             directory,
+            can_start_node: true,
             stdin: OnceLock::new(),
         };
         let mut variables = context.environment.clone();
@@ -340,7 +343,10 @@ impl Context {
             Err(ApiError::Unreachable { cause, .. })
                 if node::is_not_listening(&cause) && *client.endpoint() == self.own_endpoint() =>
             {
-                Ok(None)
+                // An empty list of containers would hide that no cluster was asked.
+                self.can_start_node
+                    .then_some(None)
+                    .ok_or_else(CliError::client_only)
             }
             Err(error) => Err(error.into()),
         }
