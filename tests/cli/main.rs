@@ -10,6 +10,7 @@ mod config;
 mod errors;
 mod fake_node;
 mod help;
+mod install_script;
 mod interrupts;
 mod no_node;
 mod publish;

@@ -2,7 +2,8 @@
 # The Debian package: installed, upgraded while containers run, removed, installed again and purged.
 . "$(dirname "$0")/support/guest.sh"
 guest_boot
-package=$(WHARFIE=$(realpath "${WHARFIE:-$top/target/debug/wharfie}") "$top/cli/debian/build.sh" "$share" 2>/dev/null)
+strip -o "$share/stripped" "${WHARFIE:-$top/target/debug/wharfie}"
+package=$("$top/cli/debian/build.sh" "$share/stripped" "$share" 2>/dev/null)
 mv "$package" "$share/wharfie.deb"
 if command -v lintian >/dev/null; then
     is "lintian finds no error" "" "$(lintian --no-cfg --allow-root "$share/wharfie.deb" 2>&1 | grep '^E:')"

@@ -36,12 +36,9 @@ const RUN_ELSEWHERE: [(&str, &str); 47] = [
         "the_shop_is_built_shown_and_removed",
     ),
     ("apt-get install -y gcc libc6-dev nftables", "tests/run.sh"),
-    (
-        "apt-get install -y gcc libc6-dev help2man",
-        "tests/peers/package.sh",
-    ),
-    ("cli/debian/build.sh", "tests/peers/package.sh"),
-    ("apt-get install ./target/wharfie", "tests/peers/package.sh"),
+    ("sh install.sh", "tests/cli/install_script.rs"),
+    ("cargo xtask release", BY_HAND),
+    ("apt-get install ./wharfie", "tests/peers/package.sh"),
     ("cargo build --profile dist", BY_HAND),
     ("cargo xtask soak", BY_HAND),
     (

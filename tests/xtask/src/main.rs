@@ -1,18 +1,21 @@
-//! `cargo xtask`: the entry point for checks, tests, benchmarks and generated files.
+//! `cargo xtask`: the entry point for checks, tests, benchmarks, generated files and releases.
 //!
 //! Each task is a list of commands that run in the repository's root until one fails. Only `soak`
 //! installs test dependencies; `tests/run.sh` does that before it runs `cargo xtask test all`.
 #![allow(clippy::print_stderr)]
 
 mod fuzz;
+mod release;
 mod soak;
 mod tier;
 
+use std::ffi::OsStr;
 use std::process::{Command, ExitCode};
 
 use anyhow::{Context, ensure};
 use clap::Parser;
 
+use crate::release::Release;
 use crate::soak::Soak;
 use crate::tier::{Runner, Tier};
 
@@ -49,6 +52,8 @@ enum Task {
         #[arg(long, default_value_t = 1)]
         seed: u64,
     },
+    /// Build the archives, Debian packages, checksums and notes of a release; needs micromamba
+    Release(Release),
     /// Regenerate the files that are derived from the source code
     Generate,
 }
@@ -87,6 +92,7 @@ impl Task {
                 seconds,
                 seed,
             } => fuzz::run(seconds, seed, target.as_deref()),
+            Self::Release(release) => release.run(),
             Self::Generate => generate(),
         }
     }
@@ -117,8 +123,14 @@ fn generate() -> anyhow::Result<()> {
 
 /// Returns a Cargo command with the given space-separated arguments.
 fn cargo(args: &str) -> Command {
-    let mut command = Command::new(env!("CARGO"));
+    let mut command = outside_of_cargo(env!("CARGO"));
     command.args(args.split_whitespace());
+    command
+}
+
+/// Returns a command with the environment that it would have in the user's shell.
+fn outside_of_cargo(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
     // `cargo run` describes this package in the environment. Build scripts watch these variables, so
     // passing them on would rebuild dependencies after every direct call of Cargo.
     for (name, _) in std::env::vars_os() {
