@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use nix::sys::stat::FileStat;
+use nix::sys::stat::{FileStat, dev_t};
 use parking_lot::Mutex;
 
 /// Maximum number of cached digests, about 20 MB.
@@ -16,7 +16,7 @@ const COARSE_TICK: Duration = Duration::from_millis(2100);
 
 /// Cached digests, keyed by device and inode.
 #[derive(Debug, Default)]
-pub struct FileDigests(Mutex<HashMap<(u64, u64), Known>>);
+pub struct FileDigests(Mutex<HashMap<(dev_t, u64), Known>>);
 
 #[derive(Debug)]
 struct Known {

@@ -15,6 +15,7 @@ pub mod interface_counters;
 pub mod memory;
 pub mod mount_table;
 pub mod process;
+#[cfg(target_os = "linux")]
 pub mod routes;
 pub mod sockets;
 
