@@ -131,6 +131,7 @@ async fn follow(
         Ok(image) => image.map_err(|error| ErrorChain(&error).to_string())?,
         Err(_) => return Err("the registry did not respond in time".to_owned()),
     };
+    let digest = image.digest.clone();
     let pin = image.into_pin();
     if container
         .pin
@@ -144,7 +145,7 @@ async fn follow(
         return Ok(());
     };
     let name = service.spec.name.clone();
-    info!(%service, image = %container.image, digest = %image.digest, "the image has changed");
+    info!(%service, image = %container.image, digest = %digest, "the image has changed");
     let mut services = with_migrations(&last.definition, &name);
     services.retain(|name| state.service_named(stack, name).is_some());
     let pins: BTreeMap<String, ImagePin> = (last.definition.services.values())

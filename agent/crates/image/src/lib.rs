@@ -47,7 +47,10 @@
 //! ```
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
 // The client on macOS needs only a part of this crate.
-#![cfg_attr(not(target_os = "linux"), allow(dead_code, unreachable_pub, unused_imports))]
+#![cfg_attr(
+    not(target_os = "linux"),
+    allow(dead_code, unreachable_pub, unused_imports)
+)]
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};

@@ -644,6 +644,7 @@ impl Context {
             environment,
             services: selection.services.to_vec(),
             dependencies: selection.dependencies,
+            secret_outputs: BTreeMap::new(),
             steps,
         })
     }

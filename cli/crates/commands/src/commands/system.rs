@@ -60,7 +60,9 @@ impl Args {
             Command::Df(args) => args.run(context).await,
             Command::Events(args) => args.run(context).await,
             Command::Info(args) => args.run(context).await,
-            Command::DialStdio { token } => dial_stdio::run(&context.for_remote_client()?, token.as_deref()).await,
+            Command::DialStdio { token } => {
+                dial_stdio::run(&context.for_remote_client()?, token.as_deref()).await
+            }
             Command::ProbePorts { manager } => {
                 context.unless_dry_run("listen on the cluster's ports")?;
                 probe::run(manager).await.map(|()| ExitCode::SUCCESS)

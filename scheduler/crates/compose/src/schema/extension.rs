@@ -84,7 +84,10 @@ static COMMAND: Schema = Schema::ShortSyntax(ShortSyntax {
 
 pub(crate) static COMMON: &[Attribute] = &[supported("allow", &ONE_OR_MORE)];
 
-static FILE: &[Attribute] = &[supported("allow", &ONE_OR_MORE), supported("context", &Schema::Text)];
+static FILE: &[Attribute] = &[
+    supported("allow", &ONE_OR_MORE),
+    supported("context", &Schema::Text),
+];
 
 pub(crate) static SERVICE: &[Attribute] = &[
     supported("allow", &ONE_OR_MORE),

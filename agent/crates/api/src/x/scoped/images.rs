@@ -166,10 +166,7 @@ pub(super) async fn admit_foreign(
     if exists(context, image).await {
         return Err(refuse("the nodes have another image under this name"));
     }
-    Ok(Admitted::Pinned(ImagePin {
-        id: remote.id.to_string(),
-        digest: Some(remote.digest.to_string()),
-    }))
+    Ok(Admitted::Pinned(remote.into_pin()))
 }
 
 /// Returns whether a grant covers the repository of an image, or its full name.
