@@ -54,6 +54,7 @@ fn maps(map: &str, id: u32) -> bool {
 }
 
 /// Brings up the loopback interface of the calling thread's network namespace. In a new namespace, it is down.
+#[cfg(target_os = "linux")]
 #[allow(unsafe_code)]
 pub fn enable_loopback() -> io::Result<()> {
     use std::os::fd::AsRawFd as _;
