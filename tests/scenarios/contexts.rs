@@ -6,7 +6,7 @@ use std::path::Path;
 
 use crate::support::cluster::Cluster;
 use crate::support::storage::Server;
-use crate::support::{Host, Ran, binary, eventually};
+use crate::support::{Host, Ran, binary, client_binary, eventually};
 
 /// Runs in the laptop's directory. Only the laptop sees `work`.
 const LAPTOP: &str = r#"
@@ -150,6 +150,13 @@ fn a_project_is_built_run_and_watched_from_afar() {
         for try in $(seq 100); do grep -q token= ../ui.log && break; sleep 0.2; done
         curl -fsS -H \"Authorization: Bearer $(sed s/.*token=// ../ui.log)\" http://127.0.0.1:8099/ui";
     laptop.run(&format!("{{ {browsed}; }}")).succeeds();
+    let of_client = format!(
+        "{{ {} -c prod ui --port 8098 >../link & trap 'kill $!' EXIT
+        for try in $(seq 100); do grep -q token= ../link && break; sleep 0.2; done
+        sed 's/.*token=\\(.*\\)/{{\"token\": \"\\1\"}}/' ../link | curl -fsS -d @- http://127.0.0.1:8098/ui/session; }}",
+        client_binary()
+    );
+    laptop.run(&of_client).succeeds().says("page");
 
     // Each log is a session of its own, and sshd allows ten in one login.
     laptop.run("wharfie scale web=12").succeeds();

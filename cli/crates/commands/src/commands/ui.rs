@@ -6,12 +6,14 @@
 //!
 //! The link contains a one-time login token. The port closes when the command exits.
 
+mod over_ssh;
+
 use std::net::Ipv4Addr;
 use std::process::ExitCode;
 
 use tokio::net::TcpListener;
 use wharfie_api_types::x::node::NodeView;
-use wharfie_client::Client;
+use wharfie_client::{Client, Endpoint};
 
 use super::CommandResult;
 use crate::daemon::Daemon;
@@ -43,6 +45,17 @@ async fn serve(daemon: &dyn Daemon, client: Client, port: u16) -> CommandResult 
             .context(format!("cannot listen on port {port}"))
             .hint("Choose another one with --port.")
     })?;
-    daemon.serve_ui(listener, client).await?;
+    match client.endpoint() {
+        _ if daemon.is_available() => daemon.serve_ui(listener, client).await?,
+        Endpoint::Ssh(address) => over_ssh::serve(listener, address).await?,
+        endpoint => {
+            let message = format!(
+                "this build of wharfie is only a client, and cannot serve the web UI of {endpoint}"
+            );
+            return Err(CliError::new(message).hint(
+                "Use an ssh:// address, or open the address in the manager's `ui` setting.",
+            ));
+        }
+    }
     Ok(ExitCode::SUCCESS)
 }
