@@ -184,7 +184,7 @@ fn load_into(
     let mut model = assembler.assemble(documents, &scope);
     let variables = std::mem::take(&mut assembler.interpolation.variables);
     let included_environments = std::mem::take(&mut assembler.included_environments);
-    let fetched = std::mem::take(&mut assembler.fetched_directories);
+    let fetched = assembler.fetched_directories.clone();
     if assembler.is_incomplete {
         return None;
     }
