@@ -57,6 +57,9 @@ const SERVICES: &str = r#"
 /// The other places of `x-wharfie`.
 const FILES: &str = r#"
 + {x-wharfie: {allow: [privileged]}, x-mine: {a: 1}, services: {web: {image: a}}}
++ {x-wharfie: {context: default}, services: {web: {image: a}}}
+- {x-wharfie: {context: [prod]}, services: {web: {image: a}}}
+- {services: {web: {image: a, x-wharfie: {context: prod}}}}
 - {x-wharfie: {ingress: a.test}, services: {web: {image: a}}}
 + {services: {web: {image: a, ports: ["81:81", {published: 80, target: 80, x-wharfie: {source_ranges: [10.0.0.0/8]}}]}}}
 - {services: {web: {image: a, ports: [{published: 80, target: 80, x-wharfie: {shared: true}}]}}}
@@ -75,6 +78,9 @@ const SETTINGS: &str = r#"
 + {default-ulimits: {nofile: {Name: nofile, Soft: 1024, Hard: 2048}, nproc: -1}}
 + {default-address-pools: [{base: 10.200.0.0/16, size: 24}], image-gc: {high-threshold: 90, min-age: 1h}}
 + {image-policy: [{images: "*", allow: digest}], acme: {email: a@example.com, challenge: http-01}}
++ {webhooks: [{url: "https://example.com/a", alerts: ntfy, delay: 2m}, {url: "https://example.com/b", filters: type=node}]}
+- {webhooks: [{url: "https://example.com/a", alerts: teams}]}
+- {webhooks: [{url: "https://example.com/a", alerts: slack, delay: 30}]}
 - {log-levle: debug}
 - {log-level: loud}
 - {log-level: "${LEVEL}"}
