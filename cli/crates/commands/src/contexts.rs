@@ -12,6 +12,7 @@
 
 mod docker;
 pub(crate) mod failover;
+pub(crate) mod managers;
 pub(crate) mod selection;
 
 use std::collections::BTreeMap;

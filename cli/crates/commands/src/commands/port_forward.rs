@@ -4,8 +4,8 @@
 //! program ─► local port ══ API ══► node ══► the container's node ─► localhost in the container
 //! ```
 //!
-//! Each connection looks up the container again and is a request of its own, so the command outlives containers and
-//! restarts of the node.
+//! Each connection looks up the container again and is a request of its own, so the command outlives containers,
+//! restarts of the node, and managers.
 
 mod local;
 
@@ -21,6 +21,7 @@ use wharfie_sys::tcp_relay::{RelayError, relay};
 
 use self::local::{Address, Listener, PortMapping};
 use super::CommandResult;
+use crate::contexts::managers::Managers;
 use crate::error::CliError;
 use crate::project::Context;
 use crate::{deploy, docker};
@@ -51,7 +52,7 @@ pub(crate) struct Args {
 
 /// The container that connections go to.
 struct Destination {
-    client: Client,
+    managers: Managers,
     project: String,
     service: String,
     index: Option<u32>,
@@ -61,11 +62,13 @@ impl Args {
     pub(crate) async fn run(self, context: &Context) -> CommandResult {
         let destination = Destination {
             project: context.project_name()?,
-            client: context.client().await?,
+            managers: context.managers(context.client().await?)?,
             service: self.service,
             index: self.index,
         };
-        destination.container_id().await?;
+        let client = destination.managers.current();
+        destination.container_id(&client).await?;
+        context.announce();
         context.unless_dry_run(format!("forward ports to service {}", destination.service))?;
         let listeners = local::listen(&self.address, &self.ports).await?;
         for Listener {
@@ -117,9 +120,9 @@ async fn serve(
 }
 
 impl Destination {
-    async fn container_id(&self) -> Result<String, CliError> {
+    async fn container_id(&self, client: &Client) -> Result<String, CliError> {
         let container =
-            docker::running_container(&self.client, &self.project, &self.service, self.index);
+            docker::running_container(client, &self.project, &self.service, self.index);
         Ok(container.await?.id)
     }
 
@@ -141,9 +144,12 @@ impl Destination {
     async fn connect(&self, port: u16) -> Result<Hijacked, CliError> {
         let deadline = Instant::now() + CONTAINER_TIMEOUT;
         loop {
+            // An attempt on a silent manager can take all of the time. The next manager still gets one.
+            let is_last = Instant::now() >= deadline;
             match self.try_connect(port).await {
-                Err(error) if may_pass(error.status()) && Instant::now() < deadline => {
+                Err(error) if may_pass(error.status()) && !is_last => {
                     tokio::time::sleep(RETRY_INTERVAL).await;
+                    self.managers.choose_again().await?;
                 }
                 result => return result,
             }
@@ -151,11 +157,10 @@ impl Destination {
     }
 
     async fn try_connect(&self, port: u16) -> Result<Hijacked, CliError> {
-        let path = format!(
-            "/x/containers/{}/forward?port={port}",
-            self.container_id().await?
-        );
-        Ok(self.client.open_stream(&path).await?)
+        let client = self.managers.current();
+        let id = self.container_id(&client).await?;
+        let path = format!("/x/containers/{id}/forward?port={port}");
+        Ok(client.open_stream(&path).await?)
     }
 }
 

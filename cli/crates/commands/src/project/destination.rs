@@ -15,6 +15,7 @@ use wharfie_compose_files::disk;
 
 use super::{Context, ServiceSelection, Warnings, name_steps};
 use crate::args::{Global, ProgressMode};
+use crate::contexts::managers::Managers;
 use crate::contexts::selection::{Target, select};
 use crate::contexts::{ContextStore, DEFAULT, failover};
 use crate::error::CliError;
@@ -66,6 +67,13 @@ impl Context {
         self.selected_client().await?;
         self.announce();
         Ok(())
+    }
+
+    /// Returns the hosts that a long-running command can move to from `current`.
+    pub(crate) fn managers(&self, current: Client) -> Result<Managers, CliError> {
+        let hosts = self.endpoints_of(&self.target()?)?;
+        let all = hosts.into_iter().map(|host| self.connect(host)).collect();
+        Ok(Managers::new(self.context_name()?, all, current))
     }
 
     /// Fails if failover could decide which node a command such as `leave` acts on.
