@@ -93,7 +93,7 @@ impl Args {
                 let request = InitRequest { listen, advertise };
                 match target {
                     Some(target) => {
-                        let programs = Programs::new(release);
+                        let programs = Programs::new(context, release);
                         over_ssh::init(context, &target, name, &programs, request).await
                     }
                     None if release.is_given() => Err(CliError::new("--from requires USER@HOST")),

@@ -16,6 +16,7 @@ use wharfie_sys::http_client;
 
 use super::facts::Architecture;
 use crate::error::CliError;
+use crate::project::Context;
 
 const CHECKSUMS: &str = "SHA256SUMS";
 /// Where the install script puts the release, relative to the directory of the client.
@@ -71,15 +72,18 @@ enum ReleaseError {
 /// The programs that hosts may get. Each is loaded once, when the first host needs it.
 pub(crate) struct Programs {
     from: Option<Location>,
+    /// Whether the running binary contains the node, as opposed to only the client.
+    has_node: bool,
     own: OnceCell<Vec<u8>>,
     amd64: OnceCell<Vec<u8>>,
     arm64: OnceCell<Vec<u8>>,
 }
 
 impl Programs {
-    pub(crate) fn new(args: ReleaseArgs) -> Self {
+    pub(crate) fn new(context: &Context, args: ReleaseArgs) -> Self {
         Self {
             from: args.from,
+            has_node: context.can_start_node,
             own: OnceCell::new(),
             amd64: OnceCell::new(),
             arm64: OnceCell::new(),
@@ -88,7 +92,7 @@ impl Programs {
 
     /// Returns the running binary, if it is worth trying on such a host.
     pub(super) async fn own(&self, architecture: Architecture) -> Result<Option<&[u8]>, CliError> {
-        let fits = cfg!(target_os = "linux")
+        let fits = self.has_node
             && Architecture::of_machine(std::env::consts::ARCH) == Some(architecture);
         if self.from.is_some() || !fits {
             return Ok(None);

@@ -75,7 +75,7 @@ impl Args {
             }
             return Ok(ExitCode::SUCCESS);
         }
-        let programs = Programs::new(self.release);
+        let programs = Programs::new(context, self.release);
         let staged = stage(&targets, &programs).await.and_then(|outdated| {
             if !self.allow_downgrade {
                 refuse_downgrade(&outdated)?;

@@ -85,7 +85,7 @@ impl Args {
             }
             return Ok(ExitCode::SUCCESS);
         }
-        let programs = Programs::new(self.release);
+        let programs = Programs::new(context, self.release);
         undo_on_failure(context, &setups, addition.add(&setups, &programs)).await?;
         warn_about_cluster(manager).await;
         Ok(ExitCode::SUCCESS)
