@@ -9,7 +9,7 @@
 #   verdict                             # ends the script: with 1 if anything failed
 #
 # `is`, `has`, `soon`, … of checks.sh are available on both sides. The machine has no outside network; wharfie is in its PATH and the image `box:1` (busybox)
-# in /share/box.tar. ufw, firewalld, NetworkManager, systemd-networkd and Docker are installed but disabled: a script enables
+# in /share/box.tar. ufw, firewalld, NetworkManager, systemd-networkd, sshd and Docker are installed but disabled: a script enables
 # what it tests. To simulate other hosts, a script creates network namespaces in the machine.
 #
 # The image is built once (three minutes) in $WHARFIE_GUEST, target/guest by default. WHARFIE names the binary to test.
@@ -19,9 +19,9 @@ top=$(realpath "$support/../../..")
 guest_dir=${WHARFIE_GUEST:-$top/target/guest}
 . "$support/checks.sh"
 
-guest_packages=systemd-sysv,libpam-systemd,dbus,dbus-user-session,slirp4netns,uidmap,udev,kmod,procps,iproute2,iptables,nftables,curl,busybox-static,ca-certificates,apparmor,apparmor-utils,ufw,firewalld,network-manager,systemd-resolved,docker.io,nfs-kernel-server,linux-image-amd64,initramfs-tools
+guest_packages=systemd-sysv,libpam-systemd,dbus,dbus-user-session,slirp4netns,uidmap,udev,kmod,procps,iproute2,iptables,nftables,curl,busybox-static,ca-certificates,apparmor,apparmor-utils,ufw,firewalld,network-manager,systemd-resolved,docker.io,nfs-kernel-server,openssh-server,sudo,linux-image-amd64,initramfs-tools
 
-# The machine runs every script that appears in /share as N.sh.
+# The machine runs every script that appears in /share as NAME.sh.
 guest_runner() {
     cat <<'RUNNER'
 #!/bin/bash
@@ -44,7 +44,7 @@ RUNNER
 }
 
 guest_image() {
-    [ ! -e "$guest_dir/disk" ] || return 0
+    [ ! -e "$guest_dir/disk" ] || [ "$(cat "$guest_dir/packages" 2>/dev/null)" != "$guest_packages" ] || return 0
     echo "making the machine's image: some minutes, once"
     mkdir -p "$guest_dir"
     local root=$guest_dir/root
@@ -74,19 +74,24 @@ UNIT
     printf '[Manager]\nDefaultTimeoutStopSec=15s\n' >"$root/etc/systemd/system.conf.d/patience.conf"
     chroot "$root" useradd --create-home --shell /bin/bash ann
     # Each script enables the service that it tests.
-    chroot "$root" systemctl disable ufw firewalld NetworkManager NetworkManager-wait-online systemd-networkd systemd-resolved docker docker.socket containerd nfs-server \
+    chroot "$root" systemctl disable ufw firewalld NetworkManager NetworkManager-wait-online systemd-networkd systemd-resolved docker docker.socket containerd nfs-server ssh \
         >/dev/null 2>&1 || true
     chroot "$root" systemctl enable guest-runner >/dev/null 2>&1
     mke2fs -q -t ext4 -d "$root" "$guest_dir/disk.new" 4G
     rm -rf "$root"
     mv "$guest_dir/disk.new" "$guest_dir/disk"
+    echo "$guest_packages" >"$guest_dir/packages"
+}
+
+# Builds the image if it is missing. Two scripts in one checkout must not do so concurrently.
+guest_prepare() {
+    mkdir -p "$guest_dir"
+    (flock 9; guest_image) 9>"$guest_dir/lock"
 }
 
 # guest_boot [QEMU-OPTION…]
 guest_boot() {
-    # Two scripts in one checkout must not build it concurrently.
-    mkdir -p "$guest_dir"
-    (flock 9; guest_image) 9>"$guest_dir/lock"
+    guest_prepare
     share=$(mktemp -d "${TMPDIR:-/tmp}/wharfie-guest.XXXXXX")
     trap guest_end EXIT
     mkdir "$share/bin"
@@ -104,7 +109,6 @@ guest_boot() {
         -virtfs "local,path=$share,mount_tag=share,security_model=none" \
         -nic user,model=virtio-net-pci,restrict=on "$@" 2>>"$share.console" &
     guest_pid=$!
-    guest_runs=0
     guest_wait_boot none
 }
 
@@ -142,8 +146,9 @@ guest_wait_boot() {
 
 # Runs standard input as a script in the machine. Returns its exit code, or 124 after $GUEST_LIMIT seconds (1800).
 guest() {
-    guest_runs=$((guest_runs + 1))
-    local run=$share/$guest_runs deadline=$((SECONDS + ${GUEST_LIMIT:-1800}))
+    local run deadline=$((SECONDS + ${GUEST_LIMIT:-1800}))
+    # A counter would not advance in `$(guest …)`.
+    run=$(mktemp "$share/run-XXXXXX")
     { echo '. /share/checks'; cat; printf '\n[ $failures = 0 ] || exit 99\n'; } >"$run.new"
     mv "$run.new" "$run.sh"
     until [ -e "$run.code" ]; do

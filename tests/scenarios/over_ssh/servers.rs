@@ -10,48 +10,8 @@ use crate::support::cluster::Cluster;
 use crate::support::machine::Part;
 use crate::support::{Host, Ran, binary};
 
-/// Runs in a server's directory. `$1` is the laptop's directory.
-const SERVER: &str = r#"
-mkdir etc etc-work lib bin home
-mount -t overlay -o "lowerdir=/etc,upperdir=$PWD/etc,workdir=$PWD/etc-work" etc /etc
-mount -t tmpfs -o mode=755 run /run
-mount --bind bin /usr/local/bin
-mount --bind lib /var/lib
-mount --make-private /var/lib
-mount --make-shared /var/lib
-[ ! -e /usr/bin/docker ] || mount --bind /dev/null /usr/bin/docker
-rm -rf /etc/wharfie
-# The test's cleanup looks for containers here.
-ln -s "$PWD/lib/wharfie" data
-sed -i "/^root:/s|:/root:.*|:$PWD/home:/bin/sh|" /etc/passwd
-sed -i '/^root:/s/:[^:]*:/:*:/' /etc/shadow
-echo 'ann:*:61000:61000::/:/bin/sh' >>/etc/passwd
-mkdir /run/sshd
-cp "$1/key.pub" /etc/ssh/keys
-ssh-keygen -q -t ed25519 -N '' -f host-key
-/usr/sbin/sshd -f /dev/null -h "$PWD/host-key" -E "$PWD/sshd.log" \
-    -o AuthorizedKeysFile=/etc/ssh/keys -o StrictModes=no -o PidFile=none
-"#;
-
-/// Runs in the laptop's directory. `$1` is the program under test.
-const LAPTOP: &str = r#"
-mkdir bin .ssh
-# Every server gets a copy, and debug information is a third of it.
-strip -o bin/wharfie "$1"
-ssh-keygen -q -t ed25519 -N '' -f key
-cat >ssh_config <<CONFIG
-Host third
-    HostName 10.77.0.3
-    User root
-Host *
-    IdentityFile $PWD/key
-    UserKnownHostsFile $PWD/known_hosts
-    StrictHostKeyChecking accept-new
-    BatchMode yes
-    LogLevel ERROR
-CONFIG
-mount --bind ssh_config /etc/ssh/ssh_config
-"#;
+const SERVER: &str = include_str!("server.sh");
+const LAPTOP: &str = include_str!("laptop.sh");
 
 pub(super) struct Servers(Cluster);
 
