@@ -4,6 +4,7 @@ use std::fs;
 
 use serde_json::Value;
 
+use crate::monitoring::receive;
 use crate::remote::CERTIFICATES;
 use crate::support::cluster::{Cluster, secs};
 use crate::support::{Host, binary, eventually};
@@ -151,4 +152,35 @@ fn every_manager_has_the_entries_of_nodes_that_are_gone() {
     });
     let log = entries(cluster.host(absent));
     assert_eq!(log.matches("|token.create|").count(), 1, "{log}");
+}
+
+#[test]
+fn a_webhook_gets_each_entry_across_an_outage_and_a_restart() {
+    let mut host = Host::bare();
+    let settings = host.path("agent.yaml");
+    let webhook = "webhooks: [{url: 'http://127.0.0.1:8099', audit: true}]";
+    fs::write(&settings, webhook).unwrap();
+    host.options = vec!["--config-file".to_owned(), settings.display().to_string()];
+    host.start_agent();
+    host.wharfie("volume create before").succeeds();
+    wait_for(&host, &["|volume.create|before|"]);
+    host.kill_agent();
+    host.start_agent();
+
+    let request_rx = receive(host.tcp_listener("127.0.0.1:8099"));
+    let next_target = || {
+        let request = request_rx.recv_timeout(secs(30)).unwrap();
+        let (_, body) = request.split_once("\r\n\r\n").unwrap();
+        let entry: Value = serde_json::from_str(body).unwrap();
+        entry["target"].as_str().unwrap().to_owned()
+    };
+    assert_eq!(next_target(), "before");
+    // The position of an entry is saved before the next one is sent.
+    host.wharfie("volume create between").succeeds();
+    assert_eq!(next_target(), "between");
+    host.kill_agent();
+    host.start_agent();
+    host.wharfie("volume create after").succeeds();
+    let mut targets = std::iter::repeat_with(next_target).take(2);
+    assert_eq!(targets.find(|it| it != "between").unwrap(), "after");
 }

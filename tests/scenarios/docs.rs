@@ -19,7 +19,10 @@ use crate::support::{Host, Ran, binary, eventually, root};
 const BY_HAND: &str = "by hand, before a release";
 
 /// Commands that change the whole machine, or take long, and what runs them.
-const RUN_ELSEWHERE: [(&str, &str); 47] = [
+const RUN_ELSEWHERE: &[(&str, &str)] = &[
+    ("wharfie audit ", "tests/scenarios/audit.rs"),
+    ("wharfie context ", "tests/scenarios/contexts.rs"),
+    ("sh target/wharfie-", "tests/cli/install_script.rs"),
     ("examples/failover/run.sh", "tests/scenarios/examples.rs"),
     ("wharfie container run -it", "tests/scenarios/container.rs"),
     ("wharfie image build -t app:1 .", "tests/scenarios/build.rs"),

@@ -1,13 +1,15 @@
-//! Sends events and alerts to the URLs in the `webhooks` setting.
+//! Sends events, alerts and the audit log to the URLs in the `webhooks` setting.
 //!
 //! | module | content |
 //! |---|---|
 //! | [`events`] | the loop of a webhook that receives events |
 //! | [`alerts`] | the loop of a webhook that receives alerts |
+//! | [`audit`] | the loop of a webhook that receives the audit log |
 //! | [`format`](mod@format) | an alert in the format of ntfy, Slack, Discord or plain JSON |
 //! | [`client`], [`signature`] | one signed request |
 
 mod alerts;
+mod audit;
 pub(crate) mod client;
 mod events;
 pub(crate) mod format;
@@ -23,7 +25,7 @@ use wharfie_sys::error_chain::ErrorChain;
 use self::client::WebhookClient;
 use crate::Context;
 
-/// Serves all webhooks. Returns immediately on a worker.
+/// Serves all webhooks. A worker sends only its audit log.
 pub(crate) async fn run(context: Arc<Context>) {
     // Record the position before the HTTP clients load the host's certificates.
     let next_event = *context.events.end().borrow();
@@ -44,9 +46,8 @@ async fn serve(context: &Context, webhook: &Webhook, next_event: u64) {
             events::run(context, client, filters.clone().into(), next_event).await;
         }
         Subscription::Alerts { format, delay } => {
-            if let Some(receiver) = webhook.receiver_id() {
-                alerts::run(context, client, receiver, *format, *delay).await;
-            }
+            alerts::run(context, client, webhook.id(), *format, *delay).await;
         }
+        Subscription::Audit => audit::run(context, client, &webhook.id()).await,
     }
 }

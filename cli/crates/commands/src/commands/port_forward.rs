@@ -121,8 +121,7 @@ async fn serve(
 
 impl Destination {
     async fn container_id(&self, client: &Client) -> Result<String, CliError> {
-        let container =
-            docker::running_container(client, &self.project, &self.service, self.index);
+        let container = docker::running_container(client, &self.project, &self.service, self.index);
         Ok(container.await?.id)
     }
 

@@ -92,8 +92,8 @@ impl Programs {
 
     /// Returns the running binary, if it is worth trying on such a host.
     pub(super) async fn own(&self, architecture: Architecture) -> Result<Option<&[u8]>, CliError> {
-        let fits = self.has_node
-            && Architecture::of_machine(std::env::consts::ARCH) == Some(architecture);
+        let fits =
+            self.has_node && Architecture::of_machine(std::env::consts::ARCH) == Some(architecture);
         if self.from.is_some() || !fits {
             return Ok(None);
         }

@@ -1,4 +1,4 @@
-//! The `webhooks` setting: URLs that receive events or alerts.
+//! The `webhooks` setting: URLs that receive events, alerts or the audit log.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -31,6 +31,7 @@ pub enum Subscription {
         /// How long a problem must last, or be over, before the receiver is told.
         delay: Duration,
     },
+    Audit,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,15 +56,21 @@ impl AlertFormat {
 }
 
 impl Webhook {
-    /// Returns the ID of a receiver of alerts. It is the same on every manager, and hides the URL.
-    pub fn receiver_id(&self) -> Option<String> {
-        let Subscription::Alerts { format, .. } = self.subscription else {
-            return None;
+    /// Returns the ID under which deliveries are recorded. It is the same on every node, and hides the URL.
+    pub fn id(&self) -> String {
+        let kind = match self.subscription {
+            Subscription::Events { .. } => "events",
+            Subscription::Alerts { format, .. } => format.as_str(),
+            Subscription::Audit => "audit",
         };
-        let text = format!("{} {}", format.as_str(), self.url);
-        let digest: [u8; 32] = Sha256::digest(text.as_bytes());
+        let digest: [u8; 32] = Sha256::digest(format!("{kind} {}", self.url).as_bytes());
         let id = (digest.iter().take(8)).fold(0, |id, byte| (id << 8) | u64::from(*byte));
-        Some(format!("{id:016x}"))
+        format!("{id:016x}")
+    }
+
+    /// Returns the ID if the webhook receives alerts.
+    pub fn receiver_id(&self) -> Option<String> {
+        matches!(self.subscription, Subscription::Alerts { .. }).then(|| self.id())
     }
 }
 
@@ -92,6 +99,7 @@ pub(super) static WEBHOOKS: Schema = Schema::List {
                 unsupported: &[],
             },
         ),
+        supported("audit", &Schema::Bool),
         supported("delay", &Schema::Duration),
         supported("filters", &ONE_OR_MORE),
         supported("secret-file", &Schema::Path),
@@ -118,9 +126,15 @@ impl Reader<'_> {
                 subscription: self.subscription(item),
                 secret_file: item.get_str("secret-file").map(PathBuf::from),
             };
-            let id = webhook.receiver_id();
-            if id.is_some() && webhooks.iter().any(|other| other.receiver_id() == id) {
-                let title = "another webhook already sends alerts to this URL";
+            let content = match webhook.subscription {
+                Subscription::Events { .. } => None,
+                Subscription::Alerts { .. } => Some("alerts"),
+                Subscription::Audit => Some("the audit log"),
+            };
+            if let Some(content) = content
+                && webhooks.iter().any(|other| other.id() == webhook.id())
+            {
+                let title = format!("another webhook already sends {content} to this URL");
                 self.problems.error(item.span, title);
             }
             webhooks.push(webhook);
@@ -129,6 +143,16 @@ impl Reader<'_> {
     }
 
     fn subscription(&mut self, webhook: &Node) -> Subscription {
+        if webhook.get_bool("audit") == Some(true) {
+            for key in ["alerts", "delay", "filters"] {
+                if let Some(option) = webhook.get(key) {
+                    let title = format!("a webhook with `audit` cannot have `{key}`");
+                    let help = "add a second webhook for events or alerts";
+                    self.problems.error(option.span, title).set_help(help);
+                }
+            }
+            return Subscription::Audit;
+        }
         let name = webhook.get_str("alerts");
         let Some(format) = (AlertFormat::ALL.into_iter()).find(|it| Some(it.as_str()) == name)
         else {
@@ -211,11 +235,13 @@ mod tests {
             "webhooks:
               - {url: 'http://a', delay: 1s}
               - {url: 'http://b', alerts: json, filters: [type=node]}
-              - {url: 'http://b', alerts: json}",
+              - {url: 'http://b', alerts: json}
+              - {url: 'http://b', audit: true, filters: [type=node]}",
             &[
                 "`delay` applies only to a webhook with `alerts`",
                 "a webhook with `alerts` cannot have `filters`",
                 "another webhook already sends alerts to this URL",
+                "a webhook with `audit` cannot have `filters`",
             ],
         );
     }
