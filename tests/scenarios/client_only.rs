@@ -8,7 +8,8 @@ fn the_client_refuses_what_needs_a_node_on_its_own_machine() {
     let file = host.project("app", "services: {web: {image: 'busybox:1.35'}}");
     let client = |words: &str| {
         host.shell(&format!(
-            "{} -f {} {words}",
+            "env -u WHARFIE_HOST WHARFIE_EXEC_ROOT={} {} -f {} {words}",
+            host.path("run").display(),
             client_binary(),
             file.display()
         ))

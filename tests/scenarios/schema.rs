@@ -23,7 +23,7 @@ for path in sys.argv[2:]:
 const SERVICES: &str = r#"
 + {allow: privileged, min_healthy: 1m30s, start_timeout: 0, progress_deadline: 1.5h, drain_timeout: "${T:-5s}", follow: 1d}
 + {max_unavailable: "1", prefer_local: yes, source_ranges: 192.0.2.7, on_node_loss: "${LOSS:-wait}", canary: }
-+ {autoscale: {min: 0, max: 4, requests: 20, scale_down_after: 15m, wake_timeout: 30s}, ingress: a.test}
++ {autoscale: {min: 1, max: 4, requests: 20, scale_down_after: 15m}, ingress: a.test}
 + {backup: {before: [sync], after: sync}, canary: 1}
 + {ingress: [a.test], canary: {replicas: 1, promote_after: 5m, traffic: [0%, 10%], max_error_rate: 1%, max_latency: 300ms, header: "A: b", cookie: a=b}}
 + {schedule: "0 3 * * *", timezone: UTC, overlap: queue, missed: skip}
@@ -58,6 +58,7 @@ const SERVICES: &str = r#"
 const FILES: &str = r#"
 + {x-wharfie: {allow: [privileged]}, x-mine: {a: 1}, services: {web: {image: a}}}
 + {x-wharfie: {context: default}, services: {web: {image: a}}}
++ {services: {web: {image: a, x-wharfie: {autoscale: {min: 0, max: 4, requests: 20, wake_timeout: 30s}, ingress: {host: a.test, port: 80}}}}}
 - {x-wharfie: {context: [prod]}, services: {web: {image: a}}}
 - {services: {web: {image: a, x-wharfie: {context: prod}}}}
 - {x-wharfie: {ingress: a.test}, services: {web: {image: a}}}
@@ -79,6 +80,7 @@ const SETTINGS: &str = r#"
 + {default-address-pools: [{base: 10.200.0.0/16, size: 24}], image-gc: {high-threshold: 90, min-age: 1h}}
 + {image-policy: [{images: "*", allow: digest}], acme: {email: a@example.com, challenge: http-01}}
 + {webhooks: [{url: "https://example.com/a", alerts: ntfy, delay: 2m}, {url: "https://example.com/b", filters: type=node}]}
++ {webhooks: [{url: "https://example.com/a", audit: true}]}
 - {webhooks: [{url: "https://example.com/a", alerts: teams}]}
 - {webhooks: [{url: "https://example.com/a", alerts: slack, delay: 30}]}
 - {log-levle: debug}

@@ -115,11 +115,12 @@ fn a_push_goes_live_through_a_webhook_and_a_failed_commit_is_tried_once() {
     fs::write(host.path("secret"), SECRET).unwrap();
     let secret = host.path("secret").display().to_string();
     let add = format!(
-        "source add app git://127.0.0.1/app.git --interval 0 --webhook-secret-file {secret}"
+        "source add app git://127.0.0.1/app.git --allow image=busybox --interval 0 --webhook-secret-file {secret}"
     );
     let typo = host.wharfie(&format!("{add} --ref mian"));
     typo.fails_with(1).says("no branch or tag `mian`");
-    host.wharfie(&add).succeeds().says(&first);
+    let added = host.wharfie(&add).succeeds();
+    added.says(&first).never_says("tcp://");
     host.exec("app", "web", "cat /motd").says("hello");
 
     host.shell(&webhook("another")).says("401");
@@ -184,7 +185,7 @@ fn a_repository_reaches_neither_the_manager_nor_more_than_a_token() {
     let harmless = format!("{service}, environment: ['SEEN=$GIVEN:$PATH:$HOME.']}}}}");
     origin.shell("ln -s /etc/passwd link");
     origin.push(&[("compose.yaml", &harmless)]);
-    let add = "source add app http://127.0.0.1:8000/app.git --interval 0 -e GIVEN=yes";
+    let add = "source add app http://127.0.0.1:8000/app.git --allow image=busybox --interval 0 -e GIVEN=yes";
     host.wharfie(add).fails_with(1).says("--token-file");
     host.wharfie(&format!("{add} --token-file {home}/token"))
         .succeeds();
@@ -241,7 +242,7 @@ fn a_new_leader_finishes_the_commit_of_the_old_one() {
         cluster.leader().ok_or_else(String::new)
     });
     let other = (leader + 1) % 3;
-    let add = "source add -d app git://10.78.0.2/app.git --interval 1s";
+    let add = "source add -d app git://10.78.0.2/app.git --allow image=busybox --interval 1s";
     cluster.host(other).wharfie(add).succeeds();
     eventually_says(cluster.host(other), "source ls", "deploying");
     cluster.kill(leader);
@@ -266,7 +267,9 @@ fn the_preview_recipe_gives_each_branch_a_stack_and_a_domain() {
         let (_, rest) = page.split_once(&format!(" {name}\n")).unwrap();
         rest.split_once("```").unwrap().0
     };
-    fs::write(host.path("previews.sh"), block("previews.sh")).unwrap();
+    // No registry has the base image here.
+    let script = block("previews.sh").replace("--detach", "--detach --allow image=busybox");
+    fs::write(host.path("previews.sh"), script).unwrap();
     origin.push_version("main");
     origin.shell("git checkout -q -b preview/cart");
     origin.push(&[

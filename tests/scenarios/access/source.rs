@@ -10,8 +10,8 @@ use regex::Regex;
 use super::{listeners, peers, registry, session};
 use crate::support::root;
 
-/// The files that bind a socket only to send from it, or to hear from the kernel.
-const CLIENTS: [&str; 7] = [
+/// The files that bind a socket only to send from it, or to talk to the kernel.
+const CLIENTS: [&str; 8] = [
     "cluster/src/acme/dns/exchange.rs",
     "dns/src/upstream.rs",
     "network/src/loopback_proxy/udp.rs",
@@ -19,6 +19,7 @@ const CLIENTS: [&str; 7] = [
     "network/src/table_monitor.rs",
     "runtime/src/log/forward.rs",
     "sys/src/host_network.rs",
+    "sys/src/namespace.rs",
 ];
 
 #[test]
@@ -32,7 +33,7 @@ fn every_file_that_binds_a_socket_has_a_row() {
         .chain(sockets.iter().map(|row| row.probe.sources))
         .flat_map(str::split_whitespace)
         .chain([listeners::TUNNEL_SOURCE, listeners::REPOSITORY_SOURCE])
-        .chain([listeners::PORT_PROBE_SOURCE])
+        .chain([listeners::PORT_PROBE_SOURCE, listeners::SANDBOX_SOURCE])
         .chain(CLIENTS);
     assert_same(found.map(|(name, _)| name), listed);
 }
@@ -45,7 +46,7 @@ fn every_path_of_the_cluster_port_has_a_row() {
     let found = paths.captures_iter(&code).map(|found| found[1].to_owned());
     assert_same(found, listed.iter().copied());
     // This notices a path with another prefix.
-    let routes = Regex::new(r"RequiredRole::\w+,|\.open\([^()]*, open_handler").unwrap();
+    let routes = Regex::new(r"RequiredRole::\w+,|\.open\([^()]*,\s+open_handler").unwrap();
     assert_eq!(routes.find_iter(&code).count(), listed.len());
 }
 

@@ -19,6 +19,8 @@ pub enum CertificateError {
     Chain(#[source] pem::Error),
     #[error("the chain has no certificate")]
     EmptyChain,
+    #[error("the first certificate is not a valid X.509 version 3 certificate")]
+    Unreadable,
     #[error("the key is not PEM")]
     Key(#[source] pem::Error),
     #[error("the key type is not supported")]
@@ -34,7 +36,8 @@ pub(super) fn certified_key(chain: &str, key: &str) -> Result<CertifiedKey, Cert
     let certified = parse(chain, key)?;
     match certified.keys_match() {
         Ok(()) => Ok(certified),
-        Err(_) => Err(CertificateError::Mismatch),
+        Err(rustls::Error::InconsistentKeys(_)) => Err(CertificateError::Mismatch),
+        Err(_) => Err(CertificateError::Unreadable),
     }
 }
 

@@ -165,7 +165,12 @@ async fn finish(client: &Client, name: &str, detach: bool) -> Result<(), CliErro
         let hint = format!(
             "Push a fix, or try again with `wharfie source sync {name}`. To change the source's options, repeat `wharfie source add` with --replace."
         );
-        return Err(CliError::new(format!("commit {commit} failed: {reason}")).hint(hint));
+        let message = if last.log.contains(&reason) {
+            format!("commit {commit} failed")
+        } else {
+            format!("commit {commit} failed: {reason}")
+        };
+        return Err(CliError::new(message).hint(hint));
     }
     output::line(format!("{name}: deployed commit {commit}"));
     Ok(())
