@@ -13,7 +13,9 @@ const DESKTOP: &str = "68693d02ab4fbb2331b8cc39915322e48e61f06d4d1b31e7d19913202
 fn with_contexts(project: TestProject) -> TestProject {
     let project = project.env("HOME", ".");
     for name in ["prod", "test"] {
-        project.run(&format!("context create {name} --host unix:///nowhere/{name}"));
+        project.run(&format!(
+            "context create {name} --host unix:///nowhere/{name}"
+        ));
     }
     project
 }
@@ -27,19 +29,43 @@ fn says(project: &TestProject, arguments: &str, expected: &str) {
 #[test]
 fn contexts_are_created_selected_and_removed() {
     let project = with_contexts(TestProject::empty());
-    says(&project, "context use test", "Current context is now \"test\"");
+    says(
+        &project,
+        "context use test",
+        "Current context is now \"test\"",
+    );
     says(&project, "context ls", "\ntest *  ");
     says(&project, "ls", "unix:///nowhere/test");
     says(&project, "-c prod ls", "unix:///nowhere/prod");
     says(&project, "-c prod -H unix:///x ls", "conflicting options");
-    says(&project, "-c prod agent stop", "cannot stop the daemon of context `prod`");
-    says(&project, "context create test --host ssh://a", "already exists");
-    says(&project, "context create ../a --host ssh://a", "invalid context name");
+    says(
+        &project,
+        "-c prod agent stop",
+        "cannot stop the daemon of context `prod`",
+    );
+    says(
+        &project,
+        "context create test --host ssh://a",
+        "already exists",
+    );
+    says(
+        &project,
+        "context create ../a --host ssh://a",
+        "invalid context name",
+    );
     says(&project, "context create empty", "needs at least one host");
     says(&project, "context use prd", "Did you mean `prod`?");
     says(&project, "context rm prod test", "context `test` is in use");
-    says(&project, "--dry-run context rm prod", "would remove context prod");
-    says(&project, "context update prod --host ssh://a", "Successfully updated");
+    says(
+        &project,
+        "--dry-run context rm prod",
+        "would remove context prod",
+    );
+    says(
+        &project,
+        "context update prod --host ssh://a",
+        "Successfully updated",
+    );
     let host = project.run("context inspect prod -f {{.Endpoints.docker.Host}}");
     assert_eq!(host, "ssh://a\n");
     assert_eq!(project.run("context rm -f test"), "test\n");
@@ -52,17 +78,53 @@ fn every_command_of_a_project_goes_to_the_context_of_its_file() {
     let project = with_contexts(TestProject::with(STACK));
     project.run("context use test");
     let lines = [
-        "up -d", "create", "plan", "down", "stop", "start", "restart", "kill", "rm -f", "pause",
-        "unpause", "ps", "logs", "top", "images", "volumes", "events", "stats", "why", "pull",
-        "rollback", "rollout history", "scale web=2", "wait web", "port web 80", "attach web",
-        "exec web true", "run web", "cp web:/a a", "commit web a", "export -o a web", "job ls",
+        "up -d",
+        "create",
+        "plan",
+        "down",
+        "stop",
+        "start",
+        "restart",
+        "kill",
+        "rm -f",
+        "pause",
+        "unpause",
+        "ps",
+        "logs",
+        "top",
+        "images",
+        "volumes",
+        "events",
+        "stats",
+        "why",
+        "pull",
+        "rollback",
+        "rollout history",
+        "scale web=2",
+        "wait web",
+        "port web 80",
+        "attach web",
+        "exec web true",
+        "run web",
+        "cp web:/a a",
+        "commit web a",
+        "export -o a web",
+        "job ls",
         "-p other down",
     ];
     for line in lines {
         says(&project, line, "unix:///nowhere/prod");
-        says(&project, &format!("-c test {line}"), "but context `test` was selected");
+        says(
+            &project,
+            &format!("-c test {line}"),
+            "but context `test` was selected",
+        );
     }
-    says(&project, "-H unix:///x down", "which does not include unix:///x");
+    says(
+        &project,
+        "-H unix:///x down",
+        "which does not include unix:///x",
+    );
     says(&project, "-H unix:///nowhere/prod down", "cannot connect");
     says(&project, "volume ls", "unix:///nowhere/test");
 }
@@ -71,9 +133,16 @@ fn every_command_of_a_project_goes_to_the_context_of_its_file() {
 fn a_file_whose_context_is_unknown_goes_nowhere() {
     let project = TestProject::with(STACK);
     says(&project, "up -d", "context `prod` does not exist");
-    let project = project.file("compose.yaml", "x-wharfie: {context: '${UNSET}'}\nservices: {}");
+    let project = project.file(
+        "compose.yaml",
+        "x-wharfie: {context: '${UNSET}'}\nservices: {}",
+    );
     says(&project, "down", "`context` must be the name of a context");
-    says(&project, "-p app down", "may name a context, but it has errors");
+    says(
+        &project,
+        "-p app down",
+        "may name a context, but it has errors",
+    );
 }
 
 #[test]
@@ -88,15 +157,23 @@ fn a_context_of_docker_is_used_only_by_name_and_only_for_wharfie() {
         .file(&format!(".docker/contexts/meta/{DESKTOP}/meta.json"), &meta)
         .file(".docker/config.json", r#"{"currentContext":"desktop"}"#);
     assert_eq!(project.run("context show"), "default\n");
-    assert_eq!(project.run("context ls -q"), "default\ndesktop\nprod\ntest\n");
+    assert_eq!(
+        project.run("context ls -q"),
+        "default\ndesktop\nprod\ntest\n"
+    );
     says(&project, "context rm desktop", "belongs to Docker");
 
     let listener = UnixListener::bind(socket).unwrap();
     std::thread::spawn(move || {
         let (mut stream, _) = listener.accept().unwrap();
         assert_ne!(stream.read(&mut [0; 1024]).unwrap(), 0);
-        let response = "HTTP/1.1 200 OK\r\nServer: Docker/29.0.0 (linux)\r\nContent-Length: 0\r\n\r\n";
+        let response =
+            "HTTP/1.1 200 OK\r\nServer: Docker/29.0.0 (linux)\r\nContent-Length: 0\r\n\r\n";
         stream.write_all(response.as_bytes()).unwrap();
     });
-    says(&project, "-c desktop system prune -f", "which is not a wharfie node");
+    says(
+        &project,
+        "-c desktop system prune -f",
+        "which is not a wharfie node",
+    );
 }

@@ -7,6 +7,7 @@
 mod check;
 mod completion;
 mod config;
+mod contexts;
 mod errors;
 mod fake_node;
 mod help;

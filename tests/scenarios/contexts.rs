@@ -37,7 +37,7 @@ mount --bind shadow /etc/shadow
 [ -e host-key ] || ssh-keygen -q -t ed25519 -N '' -f host-key
 exec /usr/sbin/sshd -D -f /dev/null -h "$PWD/host-key" -E "$PWD/sshd.log" -o PidFile=none \
     -o "AuthorizedKeysFile=$2/key.pub" -o StrictModes=no \
-    -o "SetEnv=HOME=$PWD PATH=$PWD/bin WHARFIE_HOST=unix://$PWD/run/wharfie.sock"
+    -o "SetEnv=HOME=$PWD PATH=$PWD/bin:/usr/bin:/bin WHARFIE_HOST=unix://$PWD/run/wharfie.sock"
 "#;
 
 const STACK: &str = r#"
@@ -121,7 +121,13 @@ fn a_project_is_built_run_and_watched_from_afar() {
     let laptop = Laptop::of(&cluster);
     laptop.write("compose.yaml", STACK);
     laptop.write("Dockerfile", "FROM busybox:1.35\nCOPY built /");
-    for name in ["built", "conf/mounted", "password", "src/synced", "../outside/lost"] {
+    for name in [
+        "built",
+        "conf/mounted",
+        "password",
+        "src/synced",
+        "../outside/lost",
+    ] {
         laptop.write(name, name);
     }
     let said = "Using context prod (ssh://root@10.77.0.1)";
@@ -203,7 +209,11 @@ fn each_failure_of_ssh_has_its_own_error() {
         laptop.run(&line).fails_with(1).says(error)
     };
     fails("root@10.77.0.1:23", "ssh could not log in").says("Connection refused");
-    fails("nobody@10.77.0.1", "Check that `ssh nobody@10.77.0.1` works").says("Permission denied");
+    fails(
+        "nobody@10.77.0.1",
+        "Check that `ssh nobody@10.77.0.1` works",
+    )
+    .says("Permission denied");
 
     let program = cluster.host(0).path("bin/wharfie");
     fs::remove_file(&program).unwrap();

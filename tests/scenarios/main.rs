@@ -30,6 +30,7 @@ mod commands;
 mod complete_output;
 mod container;
 mod container_files;
+mod contexts;
 mod crash;
 mod cycles;
 mod damage;

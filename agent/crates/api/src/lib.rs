@@ -71,6 +71,7 @@ mod rootless;
 mod route;
 mod scope;
 mod server;
+mod server_tls;
 mod socket;
 mod sorted;
 pub mod source_sync;

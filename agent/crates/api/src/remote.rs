@@ -3,9 +3,6 @@
 //! ```text
 //! docker --tlsverify ══ TLS, both sides have certificates ══► here ── socket pair ──► API
 //! ```
-//!
-//! The TLS files are read for each connection, so renewing a certificate requires no restart. The
-//! files are renewed one at a time; while they are inconsistent, the last consistent set stays in use.
 
 use std::io;
 use std::net::SocketAddr;
@@ -14,8 +11,6 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use nix::sys::socket::{setsockopt, sockopt};
-use parking_lot::Mutex;
-use rustls::ServerConfig;
 use tokio::io::{Interest, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream, UnixStream};
 use tokio::sync::mpsc;
@@ -23,12 +18,12 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use wharfie_api_types::x::audit::{ANONYMOUS, Attempt, AuditResult};
-use wharfie_sys::error_chain::ErrorChain;
 use wharfie_sys::listener::{self, ConnectionPermit, ConnectionPermits, PermitLimits};
-use wharfie_sys::tls_files::{RemoteAddress, TlsFilesError};
+use wharfie_sys::tls_files::RemoteAddress;
 use wharfie_sys::{certificate, host_network, tasks};
 
 use crate::caller::Caller;
+use crate::server_tls::ServerTls;
 use crate::{Context, server};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -41,58 +36,6 @@ const KEEPALIVE: u32 = 15;
 pub struct RemoteListener {
     listener: TcpListener,
     tls: ServerTls,
-}
-
-/// A function that reads the TLS files.
-type ReadFiles = Box<dyn Fn() -> Result<ServerConfig, TlsFilesError> + Send + Sync>;
-
-/// The server's TLS configuration, loaded from the files.
-pub(super) struct ServerTls {
-    read: ReadFiles,
-    last: Mutex<LastUsable>,
-}
-
-/// The last usable set of files.
-struct LastUsable {
-    config: Arc<ServerConfig>,
-    /// Whether the current files are unusable and this has been logged.
-    is_outdated: bool,
-}
-
-impl ServerTls {
-    pub(super) fn open(read: ReadFiles) -> Result<Self, TlsFilesError> {
-        let config = Arc::new(read()?);
-        let last = LastUsable {
-            config,
-            is_outdated: false,
-        };
-        Ok(Self {
-            read,
-            last: Mutex::new(last),
-        })
-    }
-
-    /// Rereads the files and returns the last usable configuration.
-    pub(super) fn config(&self) -> Arc<ServerConfig> {
-        let read = (self.read)();
-        let mut last = self.last.lock();
-        match read {
-            Ok(config) => {
-                *last = LastUsable {
-                    config: Arc::new(config),
-                    is_outdated: false,
-                };
-            }
-            Err(error) => {
-                if !last.is_outdated {
-                    let error = ErrorChain(&error);
-                    tracing::warn!(%error, "cannot load the changed TLS files: still serving the last working certificate to remote clients");
-                }
-                last.is_outdated = true;
-            }
-        }
-        last.config.clone()
-    }
 }
 
 /// Binds the address, and checks the files.

@@ -40,8 +40,8 @@ use wharfie_sys::tls_files::server_config;
 
 use super::Context;
 use super::error::EngineError;
-use super::remote::ServerTls;
 use super::response::{self, ApiResult};
+use super::server_tls::ServerTls;
 
 pub use self::gateway::{Connect, Connection, Gateway};
 use self::gateway::{GatewayConfig, StackTokens, TokenUse};

@@ -54,7 +54,7 @@ fn an_endpoint_is_a_unix_socket_or_a_tcp_address() {
     check_endpoint("tcp://127.0.0.1:2375", "tcp://127.0.0.1:2375");
     check_endpoint(
         "x.sock",
-        "invalid node address `x.sock`: use unix:///PATH, ssh://USER@HOST or tcp://HOST[:PORT]",
+        "invalid node address `x.sock`: use unix:///PATH, ssh://USER@HOST, tcp://HOST[:PORT] or https://HOST[:PORT]",
     );
 }
 

@@ -100,6 +100,8 @@ impl World {
                             }),
                         }
                     }
+                    // Only one node is simulated.
+                    Output::Assign { node } if node != self::node() => {}
                     Output::Assign { node } => {
                         let assignment = self.plane.assignments().assignment(&node).unwrap();
                         assert!(assignment.generation >= self.assignment.generation);

@@ -107,13 +107,13 @@ fn mixed_cluster() -> World {
     world
 }
 
-/// Returns the nodes that have a running container of `web`.
+/// Returns the nodes on which the current version of `web` is placed.
 fn nodes_of_web(world: &World) -> String {
     let state = world.plane.state();
     let web = state.service_named("shop", "web").unwrap();
     let tasks = state
         .service_tasks(&web.id)
-        .filter(|task| task.status.state == TaskState::Running);
+        .filter(|task| task.version == web.version);
     let nodes = BTreeSet::from_iter(tasks.filter_map(|task| Some(task.node.as_ref()?.to_string())));
     Vec::from_iter(nodes).join(" ")
 }
@@ -160,7 +160,7 @@ fn an_update_moves_a_service_to_the_architecture_of_its_new_image() {
     world.up_with("web v1 x2", image_for(&["amd64"])).unwrap();
     world.settle();
     world.up_with("web v1 x2", image_for(&["arm64"])).unwrap();
-    world.finish_update();
+    world.settle();
     assert_eq!(nodes_of_web(&world), "n2");
 }
 

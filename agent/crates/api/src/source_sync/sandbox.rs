@@ -177,7 +177,8 @@ impl Sandbox {
             }
             Some(status) => Some(reason(status)),
         };
-        let log = transcript.text();
+        // That address means nothing outside of the sandbox.
+        let log = (transcript.text()).replace(&format!("Using tcp://{}\n", api.local_addr()?), "");
         Ok(Outcome { error, log })
     }
 

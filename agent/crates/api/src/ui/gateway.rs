@@ -51,8 +51,8 @@ use crate::audit;
 use crate::caller::{Caller, ORIGIN_HEADER, USER_HEADER};
 use crate::endpoint::SessionAccess;
 use crate::error::{Dialect, EngineError, bad_request};
-use crate::remote::ServerTls;
 use crate::response::{self, ApiResult};
+use crate::server_tls::ServerTls;
 use crate::x::sources::webhook;
 use crate::x::ui_tokens::digest_of;
 
