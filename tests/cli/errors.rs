@@ -96,7 +96,7 @@ fn a_named_env_file_must_exist() {
 fn an_invalid_node_address_is_refused() {
     assert_snapshot!(TestProject::empty().run("-H nowhere ps"), @r#"
     --- stderr
-    error: invalid value 'nowhere' for '--host <ADDRESS>': invalid node address `nowhere`: use unix:///PATH, ssh://USER@HOST or tcp://HOST[:PORT]
+    error: invalid value 'nowhere' for '--host <ADDRESS>': invalid node address `nowhere`: use unix:///PATH, ssh://USER@HOST, tcp://HOST[:PORT] or https://HOST[:PORT]
 
     For more information, try '--help'.
     --- exit 2

@@ -27,6 +27,7 @@ fn the_help_lists_every_command() {
       rollback  Revert services to their previous version; the Compose file is not changed
       scale     Scale services
       job       List and start runs of scheduled services
+      source    Deploy stacks from Git repositories
       watch     Watch source files and refresh containers when they are updated
       check     Validate the Compose file and warn about likely mistakes
       config    Parse, resolve and render the Compose file in canonical format
@@ -43,18 +44,22 @@ fn the_help_lists_every_command() {
       wait     Block until containers of the specified services stop, and print their exit codes
 
     Troubleshooting Commands:
-      why        Explain why a service is not running and which nodes could run it
-      events     Receive real time events from containers
-      top        Display the running processes
-      stats      Display a live stream of container(s) resource usage statistics
-      port       Print the public port for a port binding
-      attach     Attach local standard input, output, and error streams to a service's running container
-      cp         Copy files/folders between a service container and the local filesystem
-      ls         List running Compose projects
-      images     List images used by the created containers
-      volumes    List volumes
-      dashboard  Show a live view of services, containers, nodes, rollouts and logs in the terminal
-      ui         Open the web UI
+      why           Explain why a service is not running and which nodes could run it
+      alert         List the cluster's problems, and test the webhooks that report them
+      events        Receive real time events from containers
+      audit         Show who changed what in the cluster, and who was refused
+      top           Display the running processes
+      stats         Display a live stream of container(s) resource usage statistics
+      port          Print the public port for a port binding
+      port-forward  Forward local TCP ports to a service
+      attach        Attach local standard input, output, and error streams to a service's running
+                    container
+      cp            Copy files/folders between a service container and the local filesystem
+      ls            List running Compose projects
+      images        List images used by the created containers
+      volumes       List volumes
+      dashboard     Show a live view of services, containers, nodes, rollouts and logs in the terminal
+      ui            Open the web UI
 
     Image Commands:
       push     Push service images
@@ -66,6 +71,7 @@ fn the_help_lists_every_command() {
 
     Management Commands:
       container   Manage containers without a Compose file
+      context     Manage contexts, which name the clusters that you work with
       image       Manage images
       builder     Manage builds
       volume      Manage volumes
@@ -74,7 +80,7 @@ fn the_help_lists_every_command() {
       network     Manage networks
       ingress     Show the domains of services
       secret      Manage external secrets and configs
-      token       Manage tokens for the web UI and for read-only access
+      token       Manage tokens for CI, the web UI and read-only access
       system      Show disk usage and remove unused data
 
     Cluster Commands:
@@ -88,6 +94,7 @@ fn the_help_lists_every_command() {
     Other Commands:
       migrate     Migrate images and volumes from another engine
       completion  Generate the autocompletion script for the specified shell
+      schema      Print a JSON Schema for completion and validation in editors
       version     Show the wharfie version information
       help        Print this message or the help of the given subcommand(s)
 
@@ -105,6 +112,8 @@ fn the_help_lists_every_command() {
                                       auto, tty, plain, json, quiet]
           --ansi <ANSI>               Control when to print ANSI control characters [default: auto]
                                       [possible values: auto, always, never]
+      -c, --context <CONTEXT>         Name of the context to use [default: `WHARFIE_CONTEXT`, or the
+                                      current context]
       -H, --host <ADDRESS>            Daemon socket to connect to [default:
                                       unix:///run/wharfie/wharfie.sock, started on demand] [env:
                                       WHARFIE_HOST]
