@@ -165,6 +165,7 @@ impl Args {
             return self.preview(context, &conditions).await;
         }
         let client = context.node().await?;
+        deploy::bind_copy::warn_about_unsent(&client, &project.stack);
         let policy = BuildPolicy::of_flags(self.build, false);
         let built = build_for(context, &client, &project, policy, self.quiet_build).await?;
         if built.contains(&self.target.name) {

@@ -397,6 +397,7 @@ impl Args {
             )
             .await?;
         }
+        deploy::bind_copy::warn_about_unsent(&client, &project.stack);
         let mut before = converge::status(&client, &project.name).await?;
         let changed =
             changed_volumes::confirmed(&client, &project.stack, &before, self.yes).await?;

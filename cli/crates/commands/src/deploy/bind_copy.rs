@@ -4,7 +4,7 @@
 //! Each copy is a stack config that holds a tar archive with a single top-level entry, `root`. The
 //! node that has the files mounts them directly. Only the other nodes unpack the copy.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::fs::{self, Metadata};
 use std::io;
@@ -12,10 +12,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use tar::{Builder, EntryType, Header};
+use wharfie_client::{Client, Endpoint};
 use wharfie_model::container::{BindCopy, MountSource};
 use wharfie_model::content::{BIND_LABEL, ContentSpec};
 use wharfie_model::sha256::Sha256;
 use wharfie_model::stack::Stack;
+use wharfie_output as output;
 
 /// Size limit for one copy, because Raft replicates the copies.
 const MAX_BYTES: u64 = 1 << 20;
@@ -77,6 +79,37 @@ pub(crate) fn attach(stack: &mut Stack) {
             }
         }
     }
+}
+
+/// Warns about mounts of the user's own files that a remote cluster does not get.
+pub(crate) fn warn_about_unsent(client: &Client, stack: &Stack) {
+    if matches!(client.endpoint(), Endpoint::Unix(_)) {
+        return;
+    }
+    let (project, home) = (Path::new(&stack.working_dir), std::env::home_dir());
+    let mounts = (stack.services.values()).flat_map(|service| {
+        let mounts = service.container.mounts.iter();
+        mounts.filter(|mount| !service.container.is_shared_bind(mount))
+    });
+    let paths = mounts.filter_map(|mount| match &mount.source {
+        MountSource::Bind { path, .. } => Some(Path::new(path)),
+        _ => None,
+    });
+    for path in BTreeSet::from_iter(paths) {
+        if is_beside(path, project, home.as_deref()) && path.exists() {
+            output::note(format!(
+                "warning: {} is outside the project directory, so it is not sent: containers get that path of their node",
+                path.display()
+            ));
+        }
+    }
+}
+
+/// Returns whether a path is outside the project, but next to it or in the user's home. Other paths, such as
+/// `/etc/localtime`, are meant to be the node's.
+fn is_beside(path: &Path, project: &Path, home: Option<&Path>) -> bool {
+    let mut places = (project.parent().into_iter().chain(home)).filter(|it| it.parent().is_some());
+    !path.starts_with(project) && places.any(|place| path.starts_with(place))
 }
 
 /// Returns the digests that copies of these paths would have now, skipping paths that are missing
@@ -214,6 +247,15 @@ mod tests {
         assert_eq!(digest(), first);
         fs::write(path.join("a"), "two").unwrap();
         assert_ne!(digest(), first);
+    }
+
+    #[test]
+    fn only_paths_near_the_project_or_at_home_are_the_users_own() {
+        let check = |path: &str, project: &str| {
+            is_beside(path.as_ref(), project.as_ref(), Some("/home/ann".as_ref()))
+        };
+        assert!(check("/builds/shared", "/builds/app") && check("/home/ann/.aws", "/app"));
+        assert!(!check("/builds/app/conf", "/builds/app") && !check("/etc/localtime", "/app"));
     }
 
     #[test]
