@@ -131,7 +131,7 @@ async fn follow(
         Ok(image) => image.map_err(|error| ErrorChain(&error).to_string())?,
         Err(_) => return Err("the registry did not respond in time".to_owned()),
     };
-    let digest = image.digest.clone();
+    let digest = image.digest;
     let pin = image.into_pin();
     if container
         .pin
