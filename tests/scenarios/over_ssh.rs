@@ -168,6 +168,21 @@ fn an_upgrade_goes_back_at_the_first_node_that_fails() {
     let before = programs();
 
     under_load(&servers, 2, || {
+        // The first run upgrades the worker, keeps a second run out, and is interrupted.
+        let interrupted = "timeout 300 ../next cluster upgrade --monitor 5m 2>../first.log & first=$!
+            for try in $(seq 600); do ssh root@10.77.0.2 'test -S /run/wharfie/wharfie.sock && ! pgrep -f wharfie.previou[s] \\
+                && grep -qs later.yaml /usr/local/bin/wharfie' && break; sleep 0.2; done
+            ../next cluster upgrade
+            kill -INT $first; wait $first; cat ../first.log";
+        let ran = servers.run(&format!("{{ {interrupted}; }}"));
+        ran.says("another upgrade is running")
+            .says("Run this command again");
+        eventually("the worker is back", || {
+            let ran = servers.run("wharfie -H ssh://root@10.77.0.2 version && wharfie node ls");
+            (ran.stdout.matches("Ready").count() == 2)
+                .then_some(())
+                .ok_or(ran.to_string())
+        });
         servers
             .run("../next cluster upgrade --monitor 1s")
             .fails_with(1)

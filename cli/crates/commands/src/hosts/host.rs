@@ -8,6 +8,8 @@
 
 use std::net::IpAddr;
 
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::process::Child;
 use wharfie_client::{Client, Endpoint, SshAddress};
 
 use super::facts::{Facts, Login, Process, Unsuitable};
@@ -15,6 +17,8 @@ use super::release::Programs;
 use super::shell::{Privilege, Shell, Values, quote};
 use crate::error::CliError;
 use crate::project::Context;
+
+const UPGRADE_LOCK: &str = "/run/wharfie-upgrade.lock";
 
 pub(crate) struct Host {
     pub(super) shell: Shell,
@@ -83,8 +87,6 @@ impl Host {
 
     /// Copies a program that runs on this host to `wharfie.new`, and returns its version.
     pub(crate) async fn stage(&self, programs: &Programs) -> Result<String, CliError> {
-        // What an interrupted upgrade has left must not be restored by this one.
-        self.clean_up().await?;
         let architecture = self.facts.login.architecture;
         let Some(own) = programs.own(architecture).await? else {
             return self.upload(programs.released(architecture).await?).await;
@@ -115,10 +117,44 @@ impl Host {
         self.run("restore_program PROGRAM").await.map(drop)
     }
 
-    /// Removes the staged and the previous program.
-    pub(crate) async fn clean_up(&self) -> Result<(), CliError> {
-        let removed = self.run("rm -f PROGRAM.new PROGRAM.previous").await;
-        removed.map(drop)
+    /// Returns the version of the program that an unfinished upgrade has replaced.
+    pub(crate) async fn previous_version(&self) -> Result<Option<String>, CliError> {
+        let mut values = self.run("describe_previous PROGRAM").await?;
+        Ok(values.remove("version"))
+    }
+
+    pub(crate) async fn remove_staged_program(&self) -> Result<(), CliError> {
+        self.run("rm -f PROGRAM.new").await.map(drop)
+    }
+
+    pub(crate) async fn remove_previous_program(&self) -> Result<(), CliError> {
+        self.run("rm -f PROGRAM.previous").await.map(drop)
+    }
+
+    /// Keeps other clients from taking the lock, for as long as the returned ssh process lives.
+    pub(crate) async fn lock_for_upgrade(&self) -> Result<Child, CliError> {
+        let script = format!(
+            "umask 077; exec 9>{UPGRADE_LOCK}; command -v flock || exit; flock -n 9 || {{ echo busy; exit; }}; echo locked; exec cat"
+        );
+        let mut ssh = self.shell.spawn(&format!("sh -c {}", quote(&script)))?;
+        if let Some(output) = ssh.stdout.take() {
+            let mut lines = BufReader::new(output).lines();
+            while let Some(line) = lines.next_line().await? {
+                match line.as_str() {
+                    "locked" => return Ok(ssh),
+                    "busy" => {
+                        let address = self.address();
+                        return Err(CliError::new("another upgrade is running").hint(format!(
+                            "Wait for it. If its client has lost the connection, delete {UPGRADE_LOCK} on {address}."
+                        )));
+                    }
+                    _ => {}
+                }
+            }
+        }
+        let finished = self.shell.finish(ssh).await;
+        finished.map_err(|error| self.blame(error))?;
+        Err(self.blame(CliError::new(format!("cannot lock {UPGRADE_LOCK}"))))
     }
 
     /// Returns the process of the node, if it runs the installed program.

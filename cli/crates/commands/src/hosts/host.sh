@@ -111,6 +111,12 @@ replace_program() {
     fi
 }
 
+# describe_previous PROGRAM: prints the version of the program that replace_program has kept, if there is one.
+describe_previous() {
+    [ -e "$1.previous" ] && ! [ "$1.previous" -ef "$1" ] || return 0
+    echo "version=$(timeout 60 "$1.previous" version --short)"
+}
+
 # restore_program PROGRAM: undoes replace_program, however far that got.
 restore_program() {
     [ -e "$1.previous" ] && ! [ "$1.previous" -ef "$1" ] || return 0

@@ -5,8 +5,9 @@
 //!                                               └─────────┴─ failure ─► restore the restarted nodes, last one first
 //! ```
 //!
-//! Containers, DNS and the ingress outlive a node's process, so nothing is drained. No progress is
-//! stored: a second run skips the nodes that already have the program.
+//! Containers, DNS and the ingress outlive a node's process, so nothing is drained. The files on the
+//! hosts are the only record of progress: a second run skips the nodes that already have the program,
+//! and restores them too if it fails.
 
 mod judge;
 
@@ -23,7 +24,7 @@ use wharfie_syntax::value::parse_duration;
 
 use self::judge::Unhealthy;
 use crate::commands::CommandResult;
-use crate::error::CliError;
+use crate::error::{CliError, INTERRUPTED};
 use crate::hosts::{self, Host, Programs, ReleaseArgs};
 use crate::project::Context;
 
@@ -52,6 +53,15 @@ struct Target {
     host: Host,
 }
 
+/// The nodes that an upgrade is about.
+#[derive(Default)]
+struct Staged<'a> {
+    /// The nodes that run another program, each with the new version.
+    outdated: Vec<(&'a Target, String)>,
+    /// The nodes that a failure has to restore, each with its previous version.
+    restarted: Vec<(&'a Target, String)>,
+}
+
 struct Upgrade<'a> {
     context: &'a Context,
     manager: Client,
@@ -75,57 +85,37 @@ impl Args {
             }
             return Ok(ExitCode::SUCCESS);
         }
-        let programs = Programs::new(context, self.release);
-        let staged = stage(&targets, &programs).await.and_then(|outdated| {
-            if !self.allow_downgrade {
-                refuse_downgrade(&outdated)?;
-            }
-            Ok(outdated)
-        });
-        let outdated = match staged {
-            Ok(outdated) => outdated,
-            Err(error) => {
-                upgrade.clean_up(&targets).await;
-                return Err(error.context("no node was upgraded"));
-            }
+        // Every client locks the same host, whichever node is the leader.
+        let _lock = match targets.iter().min_by_key(|target| &target.node.id) {
+            Some(first) => Some(first.host.lock_for_upgrade().await?),
+            None => None,
         };
-        for (index, (target, version)) in outdated.iter().enumerate() {
-            if let Err(error) = upgrade.replace(target, version).await {
-                let name = &target.node.hostname;
-                let error = error.context(format!("the upgrade of node {name} failed"));
-                error.report(context.error_color());
-                // If this fails, the hosts keep the previous programs for their administrator.
-                upgrade.go_back(&outdated[..=index]).await?;
-                upgrade.clean_up(&targets).await;
-                output::note("All nodes run the program that they had before.");
-                return Ok(ExitCode::FAILURE);
+        let programs = Programs::new(context, self.release);
+        tokio::select! {
+            outcome = upgrade.run(&targets, &programs, self.allow_downgrade) => outcome,
+            Ok(()) = tokio::signal::ctrl_c() => {
+                output::note("The nodes may run different versions now. Run this command again to finish.");
+                Err(CliError::silent(INTERRUPTED))
             }
         }
-        upgrade.clean_up(&targets).await;
-        output::line(format!(
-            "Nodes: {} upgraded, {} already up to date.",
-            outdated.len(),
-            targets.len() - outdated.len()
-        ));
-        Ok(ExitCode::SUCCESS)
     }
 }
 
-/// Copies the program to all hosts. Returns those that run another one, with the new version.
-async fn stage<'a>(
-    targets: &'a [Target],
-    programs: &Programs,
-) -> Result<Vec<(&'a Target, String)>, CliError> {
+/// Copies the program to all hosts, and finds out where each node stands.
+async fn stage<'a>(targets: &'a [Target], programs: &Programs) -> Result<Staged<'a>, CliError> {
     let versions = join_all(targets.iter().map(|target| target.host.stage(programs))).await;
-    let mut outdated = Vec::new();
+    let mut staged = Staged::default();
     for (target, version) in targets.iter().zip(versions) {
-        let blame = |error: CliError| target.host.blame(error);
+        let host = &target.host;
+        let blame = |error: CliError| host.blame(error);
         let version = version.map_err(blame)?;
-        if !target.host.has_staged_program().await.map_err(blame)? {
-            outdated.push((target, version));
+        if !host.has_staged_program().await.map_err(blame)? {
+            staged.outdated.push((target, version));
+        } else if let Some(previous) = host.previous_version().await.map_err(blame)? {
+            staged.restarted.push((target, previous));
         }
     }
-    Ok(outdated)
+    Ok(staged)
 }
 
 /// An administrator with an old client would otherwise undo a colleague's upgrade.
@@ -143,6 +133,56 @@ fn refuse_downgrade(outdated: &[(&Target, String)]) -> Result<(), CliError> {
 }
 
 impl Upgrade<'_> {
+    async fn run(
+        &self,
+        targets: &[Target],
+        programs: &Programs,
+        allow_downgrade: bool,
+    ) -> CommandResult {
+        let staged = stage(targets, programs).await.and_then(|staged| {
+            if !allow_downgrade {
+                refuse_downgrade(&staged.outdated)?;
+            }
+            Ok(staged)
+        });
+        let Staged {
+            outdated,
+            mut restarted,
+        } = match staged {
+            Ok(staged) => staged,
+            Err(error) => {
+                // The error is more useful than a warning about a file that the next upgrade replaces.
+                join_all(targets.iter().map(|it| it.host.remove_staged_program())).await;
+                return Err(error.context("no node was upgraded"));
+            }
+        };
+        for (target, version) in &outdated {
+            // What an upgrade to another program has left must not be restored by this one.
+            let mut outcome = target.host.remove_previous_program().await;
+            if outcome.is_ok() {
+                restarted.push((target, target.node.engine_version.clone()));
+                outcome = self.replace(target, version).await;
+            }
+            if let Err(error) = outcome {
+                let name = &target.node.hostname;
+                let error = error.context(format!("the upgrade of node {name} failed"));
+                error.report(self.context.error_color());
+                // If this fails, the hosts keep the previous programs for their administrator.
+                self.go_back(&restarted).await?;
+                self.clean_up(targets).await;
+                output::note("All nodes run the program that they had before.");
+                return Ok(ExitCode::FAILURE);
+            }
+        }
+        self.clean_up(targets).await;
+        output::line(format!(
+            "Nodes: {} upgraded, {} already up to date.",
+            outdated.len(),
+            targets.len() - outdated.len()
+        ));
+        Ok(ExitCode::SUCCESS)
+    }
+
     /// Checks the cluster and every host, and returns them in the order of their upgrade.
     async fn check(&self) -> Result<Vec<Target>, CliError> {
         let mut nodes: Vec<NodeView> = self.manager.get("/x/nodes").await?;
@@ -204,8 +244,8 @@ impl Upgrade<'_> {
     /// Restores the nodes in reverse order. It stops at one that does not recover, because the
     /// quorum may not survive the restart of another.
     async fn go_back(&self, restarted: &[(&Target, String)]) -> Result<(), CliError> {
-        for (index, (target, _)) in restarted.iter().enumerate().rev() {
-            self.restore(target).await.map_err(|error| {
+        for (index, (target, version)) in restarted.iter().enumerate().rev() {
+            self.restore(target, version).await.map_err(|error| {
                 let names = restarted[..=index].iter().map(|(it, _)| it.node.hostname.as_str());
                 let context = format!("cannot restore node {}", target.node.hostname);
                 error.context(context).hint(format!(
@@ -217,10 +257,9 @@ impl Upgrade<'_> {
         Ok(())
     }
 
-    async fn restore(&self, target: &Target) -> Result<(), CliError> {
+    async fn restore(&self, target: &Target, version: &str) -> Result<(), CliError> {
         let Target { node, host } = target;
-        let (name, version) = (&node.hostname, &node.engine_version);
-        output::note(format!("{name}: going back to {version}"));
+        output::note(format!("{}: going back to {version}", node.hostname));
         host.restore_program().await?;
         self.monitor(|nodes| judge::node(nodes, &node.id, version))
             .await
@@ -256,7 +295,11 @@ impl Upgrade<'_> {
 
     /// A file that is left behind only takes up space until the next upgrade.
     async fn clean_up(&self, targets: &[Target]) {
-        let removals = join_all(targets.iter().map(|target| target.host.clean_up())).await;
+        let removals = targets.iter().map(|Target { host, .. }| async {
+            host.remove_staged_program().await?;
+            host.remove_previous_program().await
+        });
+        let removals = join_all(removals).await;
         for (target, removed) in targets.iter().zip(removals) {
             if removed.is_err() {
                 let address = target.host.address();
