@@ -1,6 +1,7 @@
 //! Tests commands from a laptop that reaches its nodes through a real sshd, and shares no directory
 //! with them.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
@@ -167,7 +168,8 @@ fn a_project_is_built_run_and_watched_from_afar() {
     // Each log is a session of its own, and sshd allows ten in one login.
     laptop.run("wharfie scale web=12").succeeds();
     let logs = laptop.run("timeout 5 wharfie logs -f");
-    assert_eq!(logs.stdout.matches("started").count(), 12, "{logs}");
+    let containers = BTreeSet::from_iter(logs.stdout.lines());
+    assert_eq!(containers.len(), 12, "{logs}");
     assert_eq!(logs.stderr, "");
     let log = fs::read_to_string(cluster.host(0).path("sshd.log")).unwrap();
     assert!(!log.contains("no more sessions"), "{log}");

@@ -72,6 +72,8 @@ fn three_commands_lead_from_empty_servers_to_an_answering_domain() {
     let programs = || [0, 1, 2].map(|index| servers.program(index));
     let before = programs();
     servers.run(init).succeeds().says("already a manager");
+    let moved = servers.run(&format!("{init} --advertise-addr 10.77.0.9"));
+    moved.fails_with(1).says("advertises 10.77.0.1:2377");
     servers.run(add).succeeds().says("already a worker");
     assert_eq!(programs(), before);
 

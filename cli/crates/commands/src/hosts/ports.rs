@@ -160,7 +160,7 @@ async fn observe(parties: &mut [Party], probes: &mut [Option<Probe>]) -> Result<
 
 fn taken(protocol: &str, port: u16) -> CliError {
     CliError::new(format!("{protocol} port {port} is in use")).hint(
-        "Stop the program that uses it; `ss -tulpn` names it. Docker Swarm uses the same ports.",
+        "Stop the program that uses it; `ss -tulpn` names it. Docker Swarm uses the same ports. A node that has just left a cluster can keep them for a minute.",
     )
 }
 

@@ -3,7 +3,7 @@
 //! A setup is committed by the request that may put the node in a cluster. From then on the node
 //! may have other people's data, so nothing is undone, and a second run finishes the job.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 
 use futures::future::join_all;
 use wharfie_api_types::x::cluster::ClusterInfo;
@@ -20,6 +20,8 @@ pub(crate) struct Setup {
     pub(crate) host: Host,
     /// The commands that restore the host, last one first.
     undo: RefCell<Vec<String>>,
+    /// Whether the node was asked to enter the cluster.
+    may_have_joined: Cell<bool>,
 }
 
 impl Setup {
@@ -31,6 +33,7 @@ impl Setup {
         Ok(Self {
             host,
             undo: RefCell::default(),
+            may_have_joined: Cell::new(false),
         })
     }
 
@@ -70,6 +73,7 @@ impl Setup {
         request: impl Future<Output = Result<T, ApiError>>,
     ) -> Result<T, CliError> {
         let undo = self.undo.take();
+        self.may_have_joined.set(true);
         match request.await {
             Ok(response) => Ok(response),
             Err(error @ ApiError::Refused { .. }) => {
@@ -147,7 +151,13 @@ pub(crate) async fn undo_on_failure<T>(
     let outcome = tokio::select! {
         // The handler is installed by the first poll, which must precede the first change.
         biased;
-        Ok(()) = tokio::signal::ctrl_c() => Err(CliError::silent(INTERRUPTED)),
+        Ok(()) = tokio::signal::ctrl_c() => {
+            for setup in setups.iter().filter(|setup| setup.may_have_joined.get()) {
+                let address = setup.host.address();
+                output::note(format!("{address} may be in the cluster. Run this command again to finish."));
+            }
+            Err(CliError::silent(INTERRUPTED))
+        }
         outcome = work => outcome,
     };
     if outcome.is_err() {

@@ -1,6 +1,7 @@
 //! `cluster init USER@HOST`: installs wharfie on a host, makes it a cluster, and selects that
 //! cluster as the current context.
 
+use std::net::{IpAddr, SocketAddr};
 use std::process::ExitCode;
 
 use hyper::Method;
@@ -71,6 +72,14 @@ async fn make_manager(
         }
         Some(Role::Manager) => {
             setup.commit();
+            if let (Some(wanted), Some(known)) = (&request.advertise, info.address)
+                && is_other_address(wanted, known)
+            {
+                let error = format!("{address} is already a manager, and advertises {known}");
+                return Err(CliError::new(error).hint(format!(
+                    "Omit --advertise-addr. To start over with another address, run `wharfie -H ssh://{address} leave --force` first."
+                )));
+            }
             output::line(format!(
                 "{address} is already a manager of cluster {}.",
                 info.id
@@ -94,4 +103,10 @@ async fn make_manager(
     }
     let recorded = hosts::record_address(&client, &info.node, address).await;
     recorded.map_err(|error| host.blame(error))
+}
+
+/// Only the host could resolve the name of an interface, so a name never differs.
+fn is_other_address(wanted: &str, known: SocketAddr) -> bool {
+    wanted.parse().is_ok_and(|it: IpAddr| it != known.ip())
+        || wanted.parse().is_ok_and(|it: SocketAddr| it != known)
 }
