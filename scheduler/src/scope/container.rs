@@ -1,5 +1,7 @@
 //! The attributes of a container that a scope may set.
 
+use std::net::IpAddr;
+
 use wharfie_model::container::{
     ContainerSpec, Device, Hook, Logging, NamespaceMode, NetworkAttachment, NetworkMode,
     PublishedPort, Resources, SeccompProfile, Security, Ulimit,
@@ -51,7 +53,7 @@ pub(super) fn review(review: &mut Review<'_>, container: &ContainerSpec) {
         network,
         ports,
         expose: _,
-        dns: _,
+        dns,
         dns_search: _,
         dns_options: _,
         extra_hosts: _,
@@ -95,6 +97,11 @@ pub(super) fn review(review: &mut Review<'_>, container: &ContainerSpec) {
     review.labels(labels);
     review.labels(annotations);
     network_mode(review, network);
+    // The node forwards the queries from the host's network.
+    for server in dns {
+        let grant = GrantKind::Fetch.of(server.to_string());
+        review.require(format!("the name server {server}"), grant);
+    }
     ports.iter().for_each(|it| port(review, it));
     (mounts.iter()).for_each(|it| mounts::mount(review, container, it));
     (bind_copies.values()).for_each(|it| mounts::copy(review, it));
@@ -165,14 +172,18 @@ fn attachment(review: &mut Review<'_>, attachment: &NetworkAttachment) {
         aliases: _,
         ipv4_address: _,
         ipv6_address: _,
-        link_local_ips: _,
+        link_local_ips,
         mac_address: _,
         priority: _,
         gateway_priority: _,
         interface_name,
     } = attachment;
     resources::used_network(review, network);
-    for address in attachment.fixed_addresses() {
+    let routable = link_local_ips.iter().filter(|address| match address {
+        IpAddr::V4(address) => !address.is_link_local(),
+        IpAddr::V6(address) => !address.is_unicast_link_local(),
+    });
+    for address in attachment.fixed_addresses().chain(routable.copied()) {
         let subnet = ipnet::IpNet::from(address).to_string();
         review.require(
             format!("the address {address}"),

@@ -60,12 +60,18 @@ pub(super) fn mount(review: &mut Review<'_>, container: &ContainerSpec, mount: &
             if has_copy && *read_only && path.starts_with(COPY_ROOT) && !is_template(path) {
                 return;
             }
-            if *read_only && !*writable_below {
-                let what = format!("the host path {path}");
-                review.require(what, GrantKind::BindReadOnly.of(path));
+            let (grant, what, advice) = if *read_only && !*writable_below {
+                let advice = "it is missing, empty or larger than 1 MiB";
+                (GrantKind::BindReadOnly.of(path), "path", advice)
             } else {
-                let what = format!("the writable host path {path} (project files need `:ro`)");
-                review.require(what, GrantKind::Bind.of(path));
+                let advice = "add `:ro`, or use a volume";
+                (GrantKind::Bind.of(path), "writable path", advice)
+            };
+            if !review.is_in_project(path) {
+                review.require(format!("the {what} {path} of the host"), grant);
+            } else if !review.scope.allows(&grant) {
+                // The grant would open a path of the host, and would not bring the project's files there.
+                review.add(format!("the {what} {path} of the project: {advice}"), None);
             }
         }
     }

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::path::Path;
 
 use wharfie_model::content::BIND_LABEL;
 use wharfie_model::scope::{Grant, GrantKind, StackScope};
@@ -210,9 +211,33 @@ impl<'a> Review<'a> {
         fits(own) && !(self.state.stacks.keys()).any(|it| it.len() > own.len() && fits(it))
     }
 
+    /// Returns whether a service of another stack would give a container this name, if it had enough replicas.
+    fn is_generated_by_another_stack(&self, name: &str) -> bool {
+        let slot = name.rsplit('-').next().and_then(|slot| slot.parse().ok());
+        let mut others = self.state.services.values();
+        others.any(|other| {
+            other
+                .stack
+                .as_ref()
+                .is_some_and(|it| *it != self.scope.stack)
+                && other.spec.container_name.is_none()
+                && slot.is_some_and(|slot| other.container_name(slot) == name)
+        })
+    }
+
+    /// Returns whether the client has the path in the directory of its project.
+    pub(super) fn is_in_project(&self, path: &str) -> bool {
+        let project = Path::new(&self.declared.working_dir);
+        project.parent().is_some() && Path::new(path).starts_with(project)
+    }
+
     pub(super) fn container_name(&mut self, name: &str) {
         self.plain_name(name);
-        if !self.has_own_prefix(name, &['-', '_']) {
+        if self.is_generated_by_another_stack(name) {
+            self.forbid(format!(
+                "the container name `{name}`, which another stack generates"
+            ));
+        } else if !self.has_own_prefix(name, &['-', '_']) {
             let grant = GrantKind::ContainerName.of(name);
             self.require(format!("the container name `{name}`"), grant);
         }

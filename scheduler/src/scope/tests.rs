@@ -95,6 +95,8 @@ fn routing(host: &str, path: &str) -> Value {
 fn each_way_to_the_host_needs_its_grant() {
     check(container(json!({"cap_drop": ["ALL"], "cap_add": ["cap_chown"], "oom_score_adj": 5})), "");
     check(container(json!({"privileged": true})), "privileged");
+    check(container(json!({"dns": ["127.0.0.9"]})), "fetch=127.0.0.9");
+    check(container(json!({"network": {"attached": [{"network": "shop_default", "link_local_ips": ["169.254.0.1", "192.0.2.1"]}]}})), "subnet=192.0.2.1/32");
     check(container(json!({"post_start": [{"command": ["sh"], "privileged": true}]})), "privileged");
     check(container(json!({"cap_add": ["net_admin", "ALL"]})), "cap=ALL cap=NET_ADMIN");
     check(container(json!({"devices": [{"source": "/dev/sda", "target": "/d", "permissions": "r"}]})), "device=/dev/sda");
@@ -169,6 +171,28 @@ fn a_name_that_fits_two_stacks_belongs_to_one() {
         matches!(error, CommandError::AmbiguousName { .. }),
         "{error}"
     );
+}
+
+#[test]
+fn two_stacks_never_have_containers_with_the_same_name() {
+    let named = |name: &str| deploy(patched("shop", service(json!({"container_name": name}))));
+    let mut world = World::new();
+    world
+        .command(deploy(stack("shop-admin", "web v1")))
+        .unwrap();
+    let taken = named("shop-admin-web-2");
+    assert_eq!(missing(&mut world, "container-name=*", taken), "never");
+
+    // The other stack may also come later.
+    for first in [
+        named("shop-admin-web-2"),
+        deploy(stack("shop", "admin-web v1")),
+    ] {
+        let mut world = World::new();
+        assert_eq!(missing(&mut world, "", first), "");
+        let second = world.command(deploy(stack("shop-admin", "web v1")));
+        assert!(matches!(second, Err(CommandError::NameTaken { .. })));
+    }
 }
 
 #[test]

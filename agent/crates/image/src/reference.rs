@@ -166,10 +166,15 @@ impl Reference {
         tag + &digest
     }
 
+    /// Returns the registry without its port.
+    pub fn registry_host(&self) -> &str {
+        host_of(&self.registry)
+    }
+
     /// Returns whether the registry is on this host. As in Docker, it is then accessed over plain
     /// HTTP.
     pub fn is_loopback(&self) -> bool {
-        is_loopback(host_of(&self.registry))
+        is_loopback(self.registry_host())
     }
 }
 

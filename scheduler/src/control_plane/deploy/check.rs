@@ -326,14 +326,26 @@ fn names(
     Ok(())
 }
 
-/// Checks that no standalone container has a name that the service will generate, as the containers
-/// of a project started by Docker Compose do.
+/// Checks that no other stack and no standalone container has a name that the service will generate,
+/// as the containers of a project started by Docker Compose do.
 pub(super) fn check_generated_names(
     state: &State,
     stack: &str,
     spec: &ServiceSpec,
 ) -> Result<(), CommandError> {
     let prefix = format!("{stack}-{}-", spec.name);
+    let is_foreign = |other: &&Arc<Service>| {
+        other.removal.is_none() && other.stack.as_ref().is_some_and(|it| it != stack)
+    };
+    // Any number counts, because the autoscaler does not ask.
+    for other in state.services.values().filter(is_foreign) {
+        let name = other.container_name(1);
+        let number = name.strip_prefix(&prefix);
+        if spec.container_name.is_none() && number.is_some_and(|it| it.parse::<u32>().is_ok()) {
+            let holder = other.to_string();
+            return Err(CommandError::NameTaken { name, holder });
+        }
+    }
     let slots = match spec.mode {
         // Each run gets the next number.
         _ if spec.schedule.is_some() => u32::MAX,
@@ -544,6 +556,9 @@ pub(in crate::control_plane) fn rollback_is_possible(
     let graph = DependencyGraph::new(services.map(|service| &*service.spec));
     graph.start_order().map_err(CommandError::Cycle)?;
     super::check_container_name_replicas(&me.spec)?;
+    if let (Some(stack), None) = (&me.stack, &me.spec.container_name) {
+        check_generated_names(state, stack, &me.spec)?;
+    }
     if !slot::active(state, me).is_empty() {
         ports_are_free(state, me)?;
     }

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use scheduler::scope::Refusal;
+use tokio::net::lookup_host;
 use tokio::time::timeout;
 use wharfie_distribution::puller::ImageRequest;
 use wharfie_image::{Credentials, ImageError, Platform, Reference};
@@ -141,7 +142,7 @@ pub(super) async fn admit_foreign(
     };
     // These registries trust the node for where it is, and ask for no login.
     let is_hosted = context.puller.peer_images().hosts(image);
-    if is_hosted || name.is_loopback() || name.registry() == image_name::REGISTRY {
+    if is_hosted || name.registry() == image_name::REGISTRY || leads_to_this_host(&name).await {
         return Err(refuse("its registry is on the nodes"));
     }
     if name.looks_like_id() {
@@ -169,6 +170,20 @@ pub(super) async fn admit_foreign(
     Ok(Admitted::Pinned(remote.into_pin()))
 }
 
+/// Returns whether the registry has a loopback address, however its name is spelled.
+async fn leads_to_this_host(name: &Reference) -> bool {
+    if name.is_loopback() {
+        return true;
+    }
+    let lookup = lookup_host((name.registry_host(), 0));
+    // A proxy may know a name that this host cannot resolve.
+    let Ok(Ok(addresses)) = timeout(REGISTRY_TIMEOUT, lookup).await else {
+        return false;
+    };
+    let mut addresses = addresses.map(|it| it.ip().to_canonical());
+    addresses.any(|it| it.is_loopback() || it.is_unspecified())
+}
+
 /// Returns whether a grant covers the repository of an image, or its full name.
 pub(super) fn is_granted(scope: &StackScope, image: &str) -> bool {
     // A node takes such a name for the start of any image's ID.
@@ -193,5 +208,19 @@ fn rename_mounted(container: &mut ContainerSpec, from: &str, to: &str) {
         {
             to.clone_into(image);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn every_spelling_of_loopback_is_this_host() {
+        for registry in ["localhost", "127.1:5000", "0.0.0.0:5000", "[::1]:5000"] {
+            let name = format!("{registry}/a").parse().unwrap();
+            assert!(leads_to_this_host(&name).await, "{registry}");
+        }
+        assert!(!leads_to_this_host(&"192.0.2.1/a".parse().unwrap()).await);
     }
 }
