@@ -15,6 +15,7 @@ pub(crate) mod late_result;
 
 use http::{Request, Response, StatusCode, header};
 use hyper::body::Body as _;
+use scheduler::scope::Refusal;
 use scheduler::state::State;
 use wharfie_api_types::x::audit::{Attempt, AuditResult};
 use wharfie_cluster::audit::Recorder;
@@ -72,6 +73,9 @@ impl PendingEntry {
             self.attempt.user.clone_from(&caller.name);
         }
         self.attempt = self.attempt.clone().answered(response.status().as_u16());
+        if let Some(refusal) = response.extensions().get::<Refusal>() {
+            details::add_refusal(&mut self.attempt.details, refusal);
+        }
         if let Some(late) = response.extensions().get::<LateResult>().cloned() {
             self.attempt.result = AuditResult::Interrupted;
             tasks::spawn(async move {
@@ -90,7 +94,7 @@ impl Drop for PendingEntry {
             return;
         }
         let mut attempt = self.attempt.clone();
-        attempt.details = details::of(&self.params, &self.body.take());
+        (attempt.details).extend(details::of(&self.params, &self.body.take()));
         if attempt.target.is_empty() {
             attempt.target = details::take_target(&mut attempt.details);
         }

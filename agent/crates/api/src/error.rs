@@ -126,6 +126,10 @@ impl EngineError {
         if status == StatusCode::NOT_MODIFIED {
             return response;
         }
+        // For the audit log.
+        if let Self::Refused(CommandError::OutOfScope(refusal)) = &self {
+            response.extensions_mut().insert(refusal.clone());
+        }
         let message = match (dialect, &self) {
             (Dialect::Wharfie, Self::Refused(error)) => error.to_string(),
             _ => self.to_string(),

@@ -3,22 +3,25 @@
 //! The rule is a list of what is allowed: names, numbers and switches. Everything else may be a secret, including
 //! environment variables, labels, build arguments, URLs and the arguments of a command.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use scheduler::scope::Refusal;
 use serde_json::Value;
 
 use super::body_copy::CopiedBody;
 use crate::query::Params;
 
 /// The query parameters and the fields of a body that are shown, and what the entry calls them.
-const SHOWN: [(&str, &str); 25] = [
+const SHOWN: [(&str, &str); 27] = [
     ("autolock", "autolock"),
     ("availability", "availability"),
     ("container", "container"),
     ("force", "force"),
     ("fromImage", "image"),
+    ("grants", "allow"),
     ("image", "image"),
     ("is_read_only", "read-only"),
+    ("lifetime_seconds", "lifetime-seconds"),
     ("name", "name"),
     ("names", "name"),
     ("node", "node"),
@@ -63,6 +66,14 @@ pub(super) fn of(params: &Params, body: &CopiedBody) -> Details {
     details
 }
 
+/// Names the grants that a refused request lacks. Without them, a harmless refusal would equal any other.
+pub(super) fn add_refusal(details: &mut Details, refusal: &Refusal) {
+    let grants = refusal.violations.iter().filter_map(|it| it.grant.as_ref());
+    for grant in BTreeSet::from_iter(grants) {
+        add(details, "needs", &grant.to_string());
+    }
+}
+
 /// Removes and returns the detail that names the object, for a request whose path does not.
 pub(super) fn take_target(details: &mut Details) -> String {
     let keys = ["name", "container", "volume", "image"];
@@ -92,7 +103,7 @@ fn add_fields(details: &mut Details, body: &Value) {
             if let Some(first) = texts(value).first() {
                 add(details, "program", program(first));
             }
-        } else if is("HostConfig") {
+        } else if is("HostConfig") || is("scope") || is("spec") {
             add_fields(details, value);
         }
     }
@@ -156,6 +167,11 @@ mod tests {
             "",
             r#"{"services": ["a", "b"], "replicas": 0, "volumes": false, "to": null}"#,
             "replicas=0 services=a,b",
+        );
+        check(
+            "",
+            r#"{"scope": {"stack": "a", "grants": ["privileged"]}, "lifetime_seconds": 9}"#,
+            "allow=privileged lifetime-seconds=9 stack=a",
         );
         check("", r#"{"Cmd": ["ls"], "cmd": ["sh"]}"#, "program=ls,sh");
     }
