@@ -136,9 +136,16 @@ fn a_push_goes_live_through_a_webhook_and_a_failed_commit_is_tried_once() {
     let history = host.wharfie("-p app rollout history");
     history.says(&format!("source app (commit {second})"));
 
+    // The files of a fresh checkout have new times, in whole seconds.
+    std::thread::sleep(std::time::Duration::from_secs(1));
+    let same = origin.push(&[("README", "no service uses this")]);
+    eventually_says(&host, "source ls", &format!("{same}   deployed"));
+    host.wharfie("-p app rollout history").never_says(&same);
+
     let broken = origin.push(&[("Dockerfile", "FROM busybox:1.35\nRUN echo oops && false\n")]);
     eventually_says(&host, "source ls", &format!("{broken} failed"));
     host.wharfie("source logs app").says("oops");
+    host.wharfie("alert ls").says("Source app cannot deploy");
     let last = || {
         let listed = host.wharfie("source ls --format json").stdout;
         let source: serde_json::Value = serde_json::from_str(&listed).unwrap();

@@ -45,10 +45,11 @@ use crate::state::{Change, Draft, State};
 
 pub(super) fn deploy(
     draft: &mut Draft<'_>,
-    stack: Stack,
+    mut stack: Stack,
     options: &DeployOptions,
 ) -> Result<Reply, CommandError> {
     check_expected(draft.state(), &stack, options)?;
+    super::former_content::keep_unchanged_copies(draft.state(), &mut stack);
     let base = &options.planned_base;
     if base
         .as_ref()

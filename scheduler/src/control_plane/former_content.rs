@@ -62,6 +62,23 @@ pub(super) fn set_aside(draft: &mut Draft<'_>, kind: ContentKind, content: &Stor
     }));
 }
 
+/// Replaces each copy of project files by the stored one, if they differ only in times. Otherwise every fresh checkout
+/// would be a deployment of its own, and `rollback` would return to an identical one.
+pub(super) fn keep_unchanged_copies(state: &State, stack: &mut Stack) {
+    let deployed = state.stack_services(&stack.name);
+    let deployed = Vec::from_iter(deployed.flat_map(|it| it.spec.container.bind_copies.values()));
+    let sent = (stack.services.values()).flat_map(|it| it.container.bind_copies.values());
+    for copy in sent.filter(|copy| deployed.contains(copy)) {
+        if let BindCopy::Content { config, .. } = copy
+            && let Some(stored) = state.configs.get(config)
+            && stored.stack.as_ref() == Some(&stack.name)
+            && let Some(new) = stack.configs.get_mut(config)
+        {
+            new.content.clone_from(&stored.spec.content);
+        }
+    }
+}
+
 /// Removes the earlier contents of a stack that no service needs.
 pub(super) fn remove_unused(draft: &mut Draft<'_>, stack: &str) {
     for kind in KINDS {
