@@ -8,6 +8,7 @@
 //! also records what each receiver has accepted, so the next sender does not repeat it.
 
 mod certificates;
+mod sources;
 mod tracker;
 mod updates;
 
@@ -37,7 +38,9 @@ pub fn firing(state: &State, now: Timestamp, validity: ReadValidity) -> Vec<Aler
     let nodes = || state.nodes.values();
     let mut alerts: Vec<Alert> = nodes().filter_map(|node| lost(node)).collect();
     alerts.extend(nodes().filter_map(|node| full_disk(node)));
-    alerts.extend(updates::failed(state));
+    let updates = updates::failed(state);
+    alerts.extend(sources::failed(state, &updates));
+    alerts.extend(updates);
     alerts.extend(failed_snapshots(state, now));
     alerts.extend(failed_backup(state));
     alerts.extend(certificates::expiring(state, now, validity));

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use wharfie_model::deployment::Deployment;
 use wharfie_model::source::{
-    Baseline, FinishedSync, RunningSync, Source, SourceSecrets, SourceSpec, SourceStatus,
+    Baseline, FinishedSync, PAUSED_DURING_ROLLOUT, RunningSync, Source, SourceSecrets, SourceSpec,
+    SourceStatus,
 };
 
 use super::command::Reply;
@@ -98,9 +99,16 @@ pub fn paused(source: &Source, generation: u64) -> Source {
     source.generation = generation;
     let status = &mut source.status;
     status.answered = status.requested;
-    if status.running.take().is_some() {
+    if let Some(running) = status.running.take() {
         // The stack may no longer match the last commit, so that one must not count as tried.
-        status.last = None;
+        let begun = status.baseline.filter(|_| running.is_rolling_out);
+        status.last = begun.map(|begun| FinishedSync {
+            commit: running.commit,
+            at: begun.at,
+            request: 0,
+            error: Some(PAUSED_DURING_ROLLOUT.to_owned()),
+            log: String::new(),
+        });
     }
     source
 }
@@ -138,6 +146,12 @@ pub(super) fn execute(
         },
         (SourceCommand::Check, Some(source)) if source.is_paused => return Ok(Reply::Done),
         (SourceCommand::Check | SourceCommand::Resume, Some(mut source)) => {
+            // An interrupted commit is finished, unless someone has changed the stack since, as by a rollback.
+            if source.is_paused && drift(draft.state(), &source).is_none() {
+                let is_interrupted =
+                    |last: &mut FinishedSync| last.error.as_deref() == Some(PAUSED_DURING_ROLLOUT);
+                source.status.last.take_if(is_interrupted);
+            }
             source.is_paused = false;
             source.status.requested += 1;
             source

@@ -19,6 +19,9 @@ use super::time::Timestamp;
 /// The number of digits with which a commit is shown.
 const SHORT_COMMIT_LEN: usize = 12;
 
+/// The error of a commit whose rollout had begun when its source was paused. Its result is unknown.
+pub const PAUSED_DURING_ROLLOUT: &str = "the source was paused during the rollout";
+
 /// A source in the replicated state.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Source {

@@ -113,6 +113,39 @@ fn a_paused_source_ignores_webhooks_and_stays_paused_after_a_sync() {
 }
 
 #[test]
+fn a_resumed_source_finishes_its_commit_unless_that_was_rolled_back() {
+    for is_rolled_back in [false, true] {
+        let mut world = with_source();
+        sync(&mut world, "a", "web v1");
+        start(&mut world, "b");
+        up(&mut world, "b", "web v2").unwrap();
+        send(&mut world, SourceCommand::Pause).unwrap();
+        if is_rolled_back {
+            world.command(rollback_of(&[], Some(1))).unwrap();
+        }
+        send(&mut world, SourceCommand::Resume).unwrap();
+        assert_eq!(source(&world).status.wants("b"), !is_rolled_back);
+    }
+}
+
+#[test]
+fn a_source_that_cannot_deploy_is_an_alert() {
+    let titles = |world: &World| {
+        let alerts = crate::alerts::firing(world.plane.state(), world.now, |_| None);
+        Vec::from_iter(alerts.into_iter().map(|alert| alert.title))
+    };
+    let mut world = with_source();
+    start(&mut world, "a");
+    finish(&mut world, "a", Some("broken")).unwrap();
+    assert_eq!(titles(&world), ["Source shop cannot deploy commit a"]);
+    sync(&mut world, "b", "web v1");
+    assert!(titles(&world).is_empty());
+    let (request, error) = (0, "denied".to_owned());
+    report(&mut world, SyncReport::FetchFailed { request, error }).unwrap();
+    assert_eq!(titles(&world), ["Source shop cannot read its repository"]);
+}
+
+#[test]
 fn a_source_is_replaced_only_on_request() {
     let mut world = with_source();
     let first = source(&world).generation;

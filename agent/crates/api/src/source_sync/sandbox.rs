@@ -163,7 +163,7 @@ impl Sandbox {
         };
         let reason = |status: ExitStatus| {
             transcript
-                .error()
+                .error(source.secrets.environment.values().map(|it| it.reveal()))
                 .unwrap_or_else(|| format!("`up` ended with {status}"))
         };
         let error = match exit {

@@ -3,6 +3,8 @@
 /// Enough for an error with the last lines of a build or a container. The text is replicated.
 const MAX_BYTES: usize = 8 << 10;
 const MAX_ERROR_CHARS: usize = 300;
+/// Shorter values, such as `1` or `true`, would garble a message.
+const MIN_SECRET_BYTES: usize = 6;
 
 #[derive(Default)]
 pub(super) struct Transcript {
@@ -31,14 +33,19 @@ impl Transcript {
         format!("[earlier output omitted]\n{whole_lines}")
     }
 
-    /// Returns the first line of the last error message.
-    pub(super) fn error(&self) -> Option<String> {
-        let text = self.text();
-        let line = text
-            .lines()
-            .rev()
-            .find_map(|it| it.strip_prefix("error: "))?;
-        Some(line.chars().take(MAX_ERROR_CHARS).collect())
+    /// Returns the last error message in one line. It goes into events and alerts, so the `secrets` in it are hidden.
+    pub(super) fn error<'a>(&self, secrets: impl Iterator<Item = &'a str>) -> Option<String> {
+        let text = format!("\n{}", self.text());
+        let mut lines = text.rsplit_once("\nerror: ")?.1.lines();
+        let mut message = lines.next()?.to_owned();
+        if message.ends_with(':') {
+            let items = lines.map_while(|line| line.strip_prefix("  "));
+            message = format!("{message} {}", Vec::from_iter(items).join("; "));
+        }
+        for secret in secrets.filter(|secret| secret.len() >= MIN_SECRET_BYTES) {
+            message = message.replace(secret, "***");
+        }
+        Some(message.chars().take(MAX_ERROR_CHARS).collect())
     }
 }
 
@@ -50,11 +57,19 @@ mod tests {
     fn keeps_the_last_whole_lines_without_control_characters() {
         let mut transcript = Transcript::default();
         transcript.push(b"#1 error: of a step\n");
-        assert_eq!(transcript.error(), None);
+        assert_eq!(transcript.error([].into_iter()), None);
         transcript.push("€".repeat(MAX_BYTES).as_bytes());
         transcript.push(b"\nerror: \x1bno\r such image\nhint: Pull it.\n");
         let expected = "[earlier output omitted]\nerror: no such image\nhint: Pull it.\n";
         assert_eq!(transcript.text(), expected);
-        assert_eq!(transcript.error().unwrap(), "no such image");
+        assert_eq!(transcript.error([].into_iter()).unwrap(), "no such image");
+    }
+
+    #[test]
+    fn an_error_includes_its_list_and_no_secret() {
+        let mut transcript = Transcript::default();
+        transcript.push(b"error: excludes:\n  port 1\n  hunter2\nhint: Ask.\n");
+        let error = transcript.error(["1", "hunter2"].into_iter());
+        assert_eq!(error.unwrap(), "excludes: port 1; ***");
     }
 }

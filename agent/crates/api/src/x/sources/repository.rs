@@ -52,7 +52,7 @@ impl RepositoryError {
             }
             Self::NoGit(_) => "Install `git` on every manager.",
             Self::Timeout { .. } | Self::Git { .. } => {
-                "Check that the managers can reach the URL. A private repository needs --token-file or --ssh-key-file."
+                "Check that the managers can reach the URL. A private repository needs a --token-file or --ssh-key-file that the server accepts, and SSH needs the right host key."
             }
             Self::UnknownReference(_) => "Pass a branch, a tag or a full commit ID to --ref.",
         }
