@@ -13,7 +13,7 @@ cd "$(dirname "$0")/.."
 
 install_packages() {
     wanted="gcc libc6-dev nftables iptables iproute2 e2fsprogs procps curl git util-linux busybox-static runc docker-registry openssl pebble nghttp2-client nghttp2-server socat acl attr libcap2-bin tcpdump zstd slirp4netns uidmap python3-jsonschema python3-yaml python3-pip libdevmapper1.02.1 restic rclone bindfs fuse3"
-    wanted="$wanted binutils openssh-client openssh-server"
+    wanted="$wanted binutils openssh-client openssh-server chromium"
     # The tests start their own sshd. This file keeps a newly installed one from listening on the machine.
     [ -e /usr/sbin/sshd ] || install -D /dev/null /etc/ssh/sshd_not_to_be_run
     # libFuzzer is written in C++.
