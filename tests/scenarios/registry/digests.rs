@@ -101,3 +101,24 @@ fn a_worker_proves_the_digest_of_an_index_to_the_manager() {
     manager.wharfie(&format!("image inspect {name}")).succeeds();
     manager.wharfie("-p app down -t0").succeeds();
 }
+
+#[test]
+fn a_tag_next_to_a_digest_is_not_moved() {
+    let host = Host::new();
+    let registry = Registry::on(&host, "", "");
+    registry.push(&host, "app", "dev", "dev");
+    let pinned = digest(&host, "manifest");
+    registry.push(&host, "app", "1", "released");
+    host.wharfie("image pull 127.0.0.1:5000/app:1").succeeds();
+    let id = || {
+        let ran = host.wharfie("image inspect --format {{.Id}} 127.0.0.1:5000/app:1");
+        ran.succeeds().stdout
+    };
+    let before = id();
+    let file = format!(
+        "services: {{app: {{image: '127.0.0.1:5000/app:1@{pinned}', command: sleep 1000}}}}"
+    );
+    host.compose("app", &file, "up -d").succeeds();
+    assert_eq!(id(), before);
+    host.wharfie("-p app down -t0").succeeds();
+}

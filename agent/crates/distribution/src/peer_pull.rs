@@ -192,7 +192,7 @@ impl PeerImages {
         let status = format!("Status: Downloaded newer image for {name}");
         progress.status(None, status);
         // An image that was here already keeps the names that it has.
-        match name.tag() {
+        match name.resolved_tag() {
             Some(_) if !image.tags.contains(name) => self.images.tag(id, name).await,
             _ => Ok(image),
         }
@@ -267,7 +267,7 @@ fn names(name: &Reference, pin: &ImagePin) -> Vec<Reference> {
     if name.looks_like_id() {
         return Vec::new();
     }
-    let tag = name.tag().and_then(|tag| name.with_tag(tag).ok());
+    let tag = name.resolved_tag().and_then(|tag| name.with_tag(tag).ok());
     let digest = (pin.digest.as_deref())
         .and_then(|digest| digest.parse().ok())
         .map(|digest| name.with_digest(digest));

@@ -295,7 +295,7 @@ impl Puller {
         let reference = by_digest.unwrap_or(&name);
         let (present, collectable) = (self.images.list(), self.images.collectable());
         let mut image = self.images.pull(reference, options, &progress).await?;
-        if let (Some(by_digest), Some(_)) = (by_digest, name.tag()) {
+        if let (Some(by_digest), Some(_)) = (by_digest, name.resolved_tag()) {
             image = self.images.tag(&by_digest.canonical(), &name).await?;
         }
         let is_in = |list: &[Arc<Image>]| list.iter().any(|it| it.id == image.id);

@@ -86,6 +86,11 @@ impl Reference {
         self.tag.as_deref()
     }
 
+    /// Returns the tag if it selects the image. Next to a digest it is only a comment, and a pull must not move it.
+    pub fn resolved_tag(&self) -> Option<&str> {
+        self.tag().filter(|_| self.digest.is_none())
+    }
+
     pub fn digest(&self) -> Option<&Digest> {
         self.digest.as_ref()
     }
