@@ -228,6 +228,34 @@ fn a_repository_reaches_neither_the_manager_nor_more_than_a_token() {
 }
 
 #[test]
+fn submodules_come_only_from_the_server_of_the_repository() {
+    let host = Host::new();
+    let origin = Origin::on(&host);
+    let first = origin.push(&[("motd", "of the submodule")]);
+    let with_submodule = |url: &str| {
+        let pinned = format!(
+            "mkdir -p inner && git update-index --add --cacheinfo 160000,$(git rev-parse {first}),inner"
+        );
+        origin.shell(&pinned);
+        let stack = "services: {web: {image: 'busybox:1.35', init: true, command: sleep 1000, volumes: ['./inner/motd:/motd:ro']}}";
+        let modules = format!("[submodule \"inner\"]\npath = inner\nurl = {url}\n");
+        origin.push(&[(".gitmodules", &modules), ("compose.yaml", stack)]);
+    };
+    with_submodule("../app.git");
+    host.wharfie(
+        "source add app git://127.0.0.1/app.git --allow image=busybox --recurse-submodules",
+    )
+    .succeeds();
+    host.exec("app", "web", "cat /motd")
+        .says("of the submodule");
+    with_submodule("git://127.0.0.2/app.git");
+    let refused = host.wharfie("source sync app");
+    refused.fails_with(1).says("is on another server");
+    host.wharfie("source rm app").succeeds();
+    host.wharfie("-p app down").succeeds();
+}
+
+#[test]
 fn a_new_leader_finishes_the_commit_of_the_old_one() {
     let mut cluster = Cluster::of(3, 0);
     let server = Host::bare();

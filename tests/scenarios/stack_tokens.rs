@@ -1,6 +1,7 @@
 //! A CI job that has only a token deploys its own stack, and reaches neither the host nor another stack.
 
-use std::fs;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::{fs, thread};
 
 use crate::support::{Host, Ran, binary, eventually};
 
@@ -46,8 +47,7 @@ impl Job {
         host.options = vec![format!("--config-file={}", file.display())];
         host.start_agent();
         host.import("busybox", "busybox:1.35", &[]);
-        let create =
-            "token create ci --stack shop --expires 90d --allow port=8080 --allow image=busybox";
+        let create = "token create ci --stack shop --expires 90d --allow port=8080 --allow image=busybox --allow fetch=localhost";
         let token = host.wharfie(create).succeeds().stdout.trim().to_owned();
         let job = Self { host, token };
         job.write("compose.yaml", SHOP);
@@ -163,6 +163,23 @@ fn a_job_reaches_neither_the_host_nor_another_stack() {
     refused("build", "--allow image=private");
     job.write("Dockerfile", "FROM scratch\nADD http://127.0.0.1:9/a /a\n");
     refused("build", "--allow fetch=127.0.0.1");
+    let redirect =
+        "HTTP/1.1 302 Found\r\nLocation: http://127.0.0.1:9/a\r\nContent-Length: 0\r\n\r\n";
+    let server = job.host.tcp_listener("127.0.0.1:8099");
+    thread::spawn(move || {
+        let (mut client, _) = server.accept().unwrap();
+        BufReader::new(&client)
+            .lines()
+            .map_while(Result::ok)
+            .find(String::is_empty);
+        client.write_all(redirect.as_bytes()).unwrap();
+    });
+    job.write(
+        "Dockerfile",
+        "FROM scratch\nADD http://localhost:8099/a /a\n",
+    );
+    (job.run("build").fails_with(1))
+        .says("redirects to a server that needs `--allow fetch=127.0.0.1`");
     refused("-p bank logs", "stack `bank`");
     refused("container logs bank-db-1", "container `bank-db-1`");
     refused("token create mallory", "POST /x/ui/tokens");

@@ -56,8 +56,9 @@ fn domain(review: &mut Review<'_>, host: &str) {
     let mut foreign = (state.services.values())
         .filter(|service| service.stack.as_ref() != Some(&scope.stack))
         .flat_map(|service| &service.spec.routes);
-    let overlaps =
-        |other: &HttpRoute| other.host == host || wildcard(&other.host).as_deref() == Some(host);
+    let covers =
+        |pattern: &str, name: &str| pattern == name || wildcard(name).as_deref() == Some(pattern);
+    let overlaps = |other: &HttpRoute| covers(host, &other.host) || covers(&other.host, host);
     if !scope.allows(&grant) {
         review.add(what, Some(grant));
     } else if !is_named && foreign.any(overlaps) {

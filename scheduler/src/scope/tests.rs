@@ -208,6 +208,15 @@ fn a_wildcard_grant_excludes_the_domains_of_other_stacks() {
     check("bank.example.com", "domain=bank.example.com");
     check("*.example.com", "never");
     check("shop.example.com", "");
+
+    let mut world = World::new();
+    let bank = patched("bank", routing("*.example.com", "/"));
+    world.command(deploy(bank)).unwrap();
+    let below = deploy(patched("shop", routing("a.example.com", "/")));
+    assert_eq!(
+        missing(&mut world, "domain=*.example.com", below),
+        "domain=a.example.com"
+    );
 }
 
 #[test]

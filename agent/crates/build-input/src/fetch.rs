@@ -12,6 +12,7 @@ use std::io;
 use std::path::PathBuf;
 
 use thiserror::Error;
+use wharfie_model::scope::Grant;
 use wharfie_syntax::source_url::SourceUrl;
 
 mod credentials;
@@ -35,6 +36,8 @@ pub enum FetchError {
     Request { url: SourceUrl, reason: String },
     #[error("{url}: invalid response status {status}")]
     Status { url: SourceUrl, status: u16 },
+    #[error("{url} redirects to a server that needs `--allow {grant}`")]
+    Redirect { url: SourceUrl, grant: Grant },
     #[error("{url}: digest mismatch {actual}: {expected}")]
     Digest {
         url: SourceUrl,

@@ -13,6 +13,7 @@ use wharfie_image::annotations::Annotations;
 use wharfie_image::{Credentials, Image, Platform};
 use wharfie_model::container::{HostAddress, Resources, Ulimit};
 use wharfie_model::content::SecretBytes;
+use wharfie_model::scope::StackScope;
 use wharfie_syntax::diagnostic::Color;
 use wharfie_syntax::source_url::SourceUrl;
 
@@ -90,10 +91,10 @@ pub struct BuildRequest {
 }
 
 /// What a build may use, if its client is not an administrator.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct Confinement {
-    /// Builds share cached steps and cache mounts only within a namespace.
-    pub namespace: String,
+    /// Builds share cached steps and cache mounts only within its stack.
+    pub scope: StackScope,
     /// The image that each base in the Dockerfile stands for.
     pub bases: BTreeMap<String, String>,
     /// The URLs that `ADD` may fetch, with their credentials.
@@ -125,6 +126,7 @@ impl BuildRequest {
         SourceCredentials {
             secrets: self.secrets.clone(),
             ssh_agent: self.ssh.get(SourceCredentials::SSH_AGENT_ID).cloned(),
+            scope: self.confinement.as_ref().map(|it| it.scope.clone()),
         }
     }
 

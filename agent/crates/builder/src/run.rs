@@ -375,7 +375,7 @@ async fn mounts(
                     .map(|part| part.display().to_string())
                     .collect();
                 let own_id = (request.confinement.as_ref())
-                    .map(|confinement| format!("{}\0{id}", confinement.namespace));
+                    .map(|confinement| format!("{}\0{id}", confinement.scope.stack));
                 let wanted = CacheRequest {
                     id: own_id.as_deref().unwrap_or(id),
                     // Two mounts must not share the changes of one overlay.

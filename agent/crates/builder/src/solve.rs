@@ -338,7 +338,7 @@ impl<'a> Solver<'a> {
         }
         // A step's result depends on more than its key, such as on secrets and on the network.
         if let Some(confinement) = &self.request.confinement {
-            parts.push(format!("namespace {}", confinement.namespace));
+            parts.push(format!("namespace {}", confinement.scope.stack));
         }
         key::of(operation, below, &parts)
     }

@@ -86,7 +86,11 @@ impl LocalFiles {
     ) -> Result<(), Status> {
         let (urls, sockets) = (request.source_urls(), self.directory.path().join("ssh"));
         let received = secrets::source_credentials(session, &urls, &sockets, &mut self.listeners);
-        let SourceCredentials { secrets, ssh_agent } = received.await?;
+        let SourceCredentials {
+            secrets,
+            ssh_agent,
+            scope: _,
+        } = received.await?;
         request.secrets.extend(secrets);
         let id = SourceCredentials::SSH_AGENT_ID.to_owned();
         request.ssh.extend(ssh_agent.map(|socket| (id, socket)));

@@ -61,5 +61,9 @@ pub(crate) async fn source_credentials(
         )
         .await?
     };
-    Ok(SourceCredentials { secrets, ssh_agent })
+    Ok(SourceCredentials {
+        secrets,
+        ssh_agent,
+        scope: None,
+    })
 }

@@ -16,14 +16,17 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use url::{Position, Url};
 use wharfie_model::content::SecretBytes;
+use wharfie_model::scope::{Grant, GrantKind, StackScope};
 use wharfie_syntax::source_url::SourceUrl;
 
-/// The secrets and the SSH agent with which a build fetches its sources.
+/// The secrets, the SSH agent and the rights with which a build fetches its sources.
 #[derive(Clone, Debug, Default)]
 pub struct SourceCredentials {
     pub secrets: BTreeMap<String, SecretBytes>,
     /// The socket of the SSH agent with the id [`Self::SSH_AGENT_ID`].
     pub ssh_agent: Option<PathBuf>,
+    /// Set if a redirect may lead only to the servers that this scope may fetch from.
+    pub scope: Option<StackScope>,
 }
 
 /// How a secret is turned into the header value.
@@ -46,6 +49,12 @@ impl SourceCredentials {
             }
             Ok(_) | Err(_) => Vec::new(),
         }
+    }
+
+    /// Returns the missing grant if a redirect to this URL is outside the scope.
+    pub(super) fn missing_grant(&self, url: &Url) -> Option<Grant> {
+        let grant = GrantKind::Fetch.of(url.host_str().unwrap_or_default());
+        (!self.scope.as_ref()?.allows(&grant)).then_some(grant)
     }
 
     pub(super) fn git_authorization(&self, url: &Url) -> Option<String> {

@@ -85,6 +85,10 @@ pub async fn request(
         match header_text(&response, header::LOCATION) {
             Some(target) if status.is_redirection() && redirects < MAX_REDIRECTS => {
                 address = address.join(&target).map_err(|error| failed(&error))?;
+                if let Some(grant) = credentials.missing_grant(&address) {
+                    let url = url.clone();
+                    return Err(FetchError::Redirect { url, grant });
+                }
                 redirects += 1;
             }
             _ => {

@@ -105,6 +105,10 @@ impl<'a> Repository<'a> {
         let mut origin = source.url.reveal().to_owned();
         let mut settings =
             Vec::from(SETTINGS.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        // Git cannot ask whether the target is in the scope.
+        if credentials.scope.is_some() {
+            settings.push(("http.followRedirects".to_owned(), "false".to_owned()));
+        }
         if origin.starts_with("http") {
             let url = parse_url(&source.url)?;
             let server = url.origin().ascii_serialization();

@@ -74,8 +74,9 @@ pub(in crate::x) async fn confine(
         locks.push(lock(scope, copy, FlockArg::LockSharedNonblock)?);
     }
     let mut confinement = Confinement {
-        namespace: scope.stack.clone(),
-        ..Confinement::default()
+        scope: scope.clone(),
+        bases: BTreeMap::new(),
+        urls: BTreeSet::new(),
     };
     for request in request.by_platform() {
         confinement.urls.extend(admit_urls(scope, &request)?);

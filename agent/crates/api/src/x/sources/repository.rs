@@ -18,6 +18,7 @@ use nix::sys::stat::Mode;
 use thiserror::Error;
 use tokio::time::timeout;
 use url::Url;
+use wharfie_model::scope::{GrantKind, StackScope};
 use wharfie_model::source::{SourceSecrets, SourceSpec};
 use wharfie_syntax::source_url::redact_urls;
 use wharfie_sys::git::{Git, GitError, History};
@@ -27,6 +28,8 @@ use wharfie_sys::{tasks, tree};
 const LIST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The server writes part of Git's messages, and they are replicated.
 const MAX_MESSAGE_CHARS: usize = 500;
+/// Submodules can contain each other without end.
+const MAX_REPOSITORIES: usize = 200;
 
 #[derive(Debug, Error)]
 pub(crate) enum RepositoryError {
@@ -42,6 +45,12 @@ pub(crate) enum RepositoryError {
     Git { action: String, message: String },
     #[error("the repository has no branch or tag `{0}`")]
     UnknownReference(String),
+    #[error(
+        "the submodule {0} is on another server, which needs `--allow fetch=HOST` and an HTTPS URL"
+    )]
+    ForeignSubmodule(String),
+    #[error("the repository has too many submodules")]
+    TooManySubmodules,
 }
 
 impl RepositoryError {
@@ -54,6 +63,9 @@ impl RepositoryError {
             Self::Timeout { .. } | Self::Git { .. } => {
                 "Check that the managers can reach the URL. A private repository needs a --token-file or --ssh-key-file that the server accepts, and SSH needs the right host key."
             }
+            Self::ForeignSubmodule(_) | Self::TooManySubmodules => {
+                "Change `.gitmodules`, or omit --recurse-submodules."
+            }
             Self::UnknownReference(_) => "Pass a branch, a tag or a full commit ID to --ref.",
         }
     }
@@ -65,10 +77,7 @@ impl From<GitError> for RepositoryError {
             GitError::NotRun(cause) => Self::NoGit(cause),
             GitError::Timeout { action } => Self::Timeout { action },
             GitError::Failed { action, stderr, .. } => {
-                let words = redact_urls(&stderr);
-                let words = words.split_whitespace().collect::<Vec<_>>().join(" ");
-                let printable = words.chars().filter(|c| !c.is_control());
-                let message = printable.take(MAX_MESSAGE_CHARS).collect();
+                let message = printable(&stderr);
                 Self::Git { action, message }
             }
         }
@@ -172,13 +181,81 @@ impl Repository {
         let commit = git.run(&["rev-parse", "FETCH_HEAD^{commit}"]).await?;
         git.check_out(&commit).await?;
         if self.spec.has_submodules {
-            git.update_submodules(&["--no-recommend-shallow"]).await?;
+            self.check_out_submodules(directory).await?;
         }
         // It differs between two checkouts of a commit, so `COPY .` would never be cached.
         let metadata = directory.join(".git");
         tasks::blocking::<_, io::Error>(move || tree::remove(&metadata)).await?;
         Ok(commit)
     }
+
+    /// Goes level by level, because each commit chooses servers, which the node contacts from the host's network.
+    async fn check_out_submodules(&self, top: &Path) -> Result<(), RepositoryError> {
+        let mut open = vec![top.to_owned()];
+        for _ in 0..MAX_REPOSITORIES {
+            let Some(directory) = open.pop() else {
+                return Ok(());
+            };
+            let git = self.git.in_directory(&directory);
+            // This resolves relative URLs.
+            git.run(&["submodule", "--quiet", "init"]).await?;
+            let settings = git.run(&["config", "--local", "--list", "-z"]).await?;
+            for (key, url) in settings.split('\0').filter_map(|it| it.split_once('\n')) {
+                if key.starts_with("submodule.")
+                    && key.ends_with(".url")
+                    && !may_fetch(&self.spec, url)
+                {
+                    return Err(RepositoryError::ForeignSubmodule(printable(url)));
+                }
+            }
+            let update =
+                "-c http.followRedirects=false submodule --quiet update --no-recommend-shallow";
+            git.run(&Vec::from_iter(update.split(' '))).await?;
+            let print = r#"printf '%s\0' "$sm_path""#;
+            let paths = git.run(&["submodule", "--quiet", "foreach", print]).await?;
+            open.extend(
+                paths
+                    .split_terminator('\0')
+                    .map(|path| directory.join(path)),
+            );
+        }
+        Err(RepositoryError::TooManySubmodules)
+    }
+}
+
+/// Returns whether a URL is on the source's own server, or on one that it is granted. Only the plainest form counts, in which
+/// Git cannot find another host.
+fn may_fetch(spec: &SourceSpec, url: &str) -> bool {
+    let scope = StackScope {
+        stack: String::new(),
+        grants: spec.grants.clone(),
+    };
+    let is_granted = || {
+        let rest = (url.strip_prefix("https://")).or_else(|| url.strip_prefix("http://"));
+        let server = rest
+            .and_then(|rest| rest.split_once('/'))
+            .map_or("", |it| it.0);
+        let (host, port) = server.split_once(':').unwrap_or((server, "0"));
+        let wanted = GrantKind::Fetch.of(host);
+        wanted.is_valid() && port.parse::<u16>().is_ok() && scope.allows(&wanted)
+    };
+    server_of(&spec.url).is_some_and(|own| server_of(url) == Some(own)) || is_granted()
+}
+
+/// Returns `SCHEME://SERVER`, or the `USER@HOST` of `USER@HOST:PATH`.
+fn server_of(url: &str) -> Option<&str> {
+    match url.split_once("://") {
+        Some((scheme, rest)) => url.get(..scheme.len() + "://".len() + rest.find('/')?),
+        None => Some(url.split_once(':')?.0),
+    }
+}
+
+/// Returns text that a server or a commit has chosen, in a form that can be replicated and shown.
+fn printable(text: &str) -> String {
+    let words = redact_urls(text);
+    let words = words.split_whitespace().collect::<Vec<_>>().join(" ");
+    let printable = words.chars().filter(|c| !c.is_control());
+    printable.take(MAX_MESSAGE_CHARS).collect()
 }
 
 impl SshFiles {
@@ -296,6 +373,29 @@ fn is_commit(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_submodule_comes_from_the_same_server_or_a_granted_one() {
+        let check = |own: &str, url: &str| {
+            let spec = SourceSpec {
+                url: own.to_owned(),
+                grants: ["fetch=example.org".parse().unwrap()].into(),
+                ..SourceSpec::default()
+            };
+            may_fetch(&spec, url)
+        };
+        let (web, ssh) = ("https://example.com/a.git", "git@example.com:a.git");
+        assert!(check(web, "https://example.com/b.git") && check(ssh, "git@example.com:b/c"));
+        assert!(check(ssh, "https://example.org:8443/b"));
+        for url in [
+            "git://127.0.0.1/b",
+            "https://example.com.test/b",
+            "https://example.org:1@a.test/b",
+            "/srv/b",
+        ] {
+            assert!(!check(web, url) && !check(ssh, url), "{url}");
+        }
+    }
 
     #[test]
     fn a_branch_is_preferred_and_a_tag_stands_for_its_commit() {
