@@ -18,6 +18,14 @@ has_word() { case $2 in *"$1"*) ;; *) return 1 ;; esac; }
 has_systemd() { [ -d /run/systemd/system ]; }
 has_unit() { [ -e /etc/systemd/system/wharfie.service ] || [ -e /usr/lib/systemd/system/wharfie.service ]; }
 
+# in_turn COMMAND: a command outlives the ssh that Ctrl-C has ended, so the one that undoes it must wait for it. Locking a
+# directory leaves no file behind. Any user can hold that lock, so the wait has a limit.
+in_turn() {
+    exec 9</etc
+    timeout 130 flock 9
+    eval "$1" 9<&-
+}
+
 # Runs as the user who has logged in.
 describe_login() {
     echo "system=$(uname -s)"

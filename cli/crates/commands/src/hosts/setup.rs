@@ -5,7 +5,8 @@
 
 use std::cell::{Cell, RefCell};
 
-use futures::future::join_all;
+use futures::future::{join_all, select_all};
+use tokio::signal::unix::{SignalKind, signal};
 use wharfie_api_types::x::cluster::ClusterInfo;
 use wharfie_client::{ApiError, SshAddress};
 use wharfie_output as output;
@@ -105,13 +106,13 @@ impl Setup {
         match action {
             Action::Copy(command) => {
                 self.host.stage(programs).await?;
-                shell.run(command).await?;
+                shell.run_in_turn(command).await?;
             }
             Action::Run(command) => {
-                shell.run(command).await?;
+                shell.run_in_turn(command).await?;
             }
             Action::RunAndLogOut(command) => {
-                shell.run(command).await?;
+                shell.run_in_turn(command).await?;
                 shell.log_out().await;
             }
         }
@@ -127,7 +128,7 @@ impl Setup {
         }
         let (shell, address) = (&self.host.shell, self.host.address());
         while let Some(command) = commands.last() {
-            if let Err(error) = shell.run(command).await {
+            if let Err(error) = shell.run_in_turn(command).await {
                 commands.reverse();
                 let error = error.context(format!("cannot undo the changes to {address}"));
                 let hint = format!("Run as root on that host:\n  {}", commands.join("\n  "));
@@ -142,16 +143,20 @@ impl Setup {
     }
 }
 
-/// Runs `work`. If it fails or the user presses Ctrl-C, restores the hosts that are not committed.
+/// Runs `work`. If it fails or is interrupted, restores the hosts that are not committed.
 pub(crate) async fn undo_on_failure<T>(
     context: &Context,
     setups: &[Setup],
     work: impl Future<Output = Result<T, CliError>>,
 ) -> Result<T, CliError> {
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut hangup = signal(SignalKind::hangup())?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    let signals = [&mut interrupt, &mut hangup, &mut terminate].map(|it| Box::pin(it.recv()));
     let outcome = tokio::select! {
-        // The handler is installed by the first poll, which must precede the first change.
+        // Ctrl-C also makes ssh fail.
         biased;
-        Ok(()) = tokio::signal::ctrl_c() => {
+        _ = select_all(signals) => {
             for setup in setups.iter().filter(|setup| setup.may_have_joined.get()) {
                 let address = setup.host.address();
                 output::note(format!("{address} may be in the cluster. Run this command again to finish."));

@@ -47,6 +47,13 @@ impl Shell {
         Ok(values(&output?))
     }
 
+    /// Runs a command after all earlier ones of this kind have ended on the host.
+    pub(super) async fn run_in_turn(&self, command: &str) -> Result<(), CliError> {
+        self.run(&format!("in_turn {}", quote(command)))
+            .await
+            .map(drop)
+    }
+
     /// Writes a file. This takes as long as the link needs.
     pub(super) async fn upload(&self, path: &str, content: &[u8]) -> Result<(), CliError> {
         // Whoever could open the file before its mode is set could change it later.

@@ -158,7 +158,10 @@ impl Addition<'_> {
         };
         if self.role == Role::Manager && node.role == Role::Worker {
             let error = CliError::new(format!("{address} is already a worker in the cluster"));
-            return Err(error.hint(format!("Run `wharfie node promote {}`.", node.hostname)));
+            return Err(error.hint(format!(
+                "Run `wharfie node promote {}`, and then this command again.",
+                node.hostname
+            )));
         }
         Ok(Some(node))
     }
