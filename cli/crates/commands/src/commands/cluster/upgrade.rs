@@ -60,6 +60,8 @@ struct Staged<'a> {
     outdated: Vec<(&'a Target, String)>,
     /// The nodes that a failure has to restore, each with its previous version.
     restarted: Vec<(&'a Target, String)>,
+    /// Whether an upgrade to another program is unfinished.
+    follows_other_upgrade: bool,
 }
 
 struct Upgrade<'a> {
@@ -109,9 +111,11 @@ async fn stage<'a>(targets: &'a [Target], programs: &Programs) -> Result<Staged<
         let host = &target.host;
         let blame = |error: CliError| host.blame(error);
         let version = version.map_err(blame)?;
+        let previous = host.previous_version().await.map_err(blame)?;
         if !host.has_staged_program().await.map_err(blame)? {
+            staged.follows_other_upgrade |= previous.is_some();
             staged.outdated.push((target, version));
-        } else if let Some(previous) = host.previous_version().await.map_err(blame)? {
+        } else if let Some(previous) = previous {
             staged.restarted.push((target, previous));
         }
     }
@@ -148,6 +152,7 @@ impl Upgrade<'_> {
         let Staged {
             outdated,
             mut restarted,
+            follows_other_upgrade,
         } = match staged {
             Ok(staged) => staged,
             Err(error) => {
@@ -169,8 +174,13 @@ impl Upgrade<'_> {
                 error.report(self.context.error_color());
                 // If this fails, the hosts keep the previous programs for their administrator.
                 self.go_back(&restarted).await?;
-                self.clean_up(targets).await;
+                join_all(targets.iter().map(|it| it.host.remove_staged_program())).await;
                 output::note("All nodes run the program that they had before.");
+                if follows_other_upgrade {
+                    output::note(
+                        "warning: an earlier upgrade is unfinished, so their programs may differ. Upgrade to the one that all should run.",
+                    );
+                }
                 return Ok(ExitCode::FAILURE);
             }
         }
@@ -249,7 +259,7 @@ impl Upgrade<'_> {
                 let names = restarted[..=index].iter().map(|(it, _)| it.node.hostname.as_str());
                 let context = format!("cannot restore node {}", target.node.hostname);
                 error.context(context).hint(format!(
-                    "These nodes may still have the new program: {}. On each, move `wharfie.previous` over `wharfie` if it is still next to it, and restart the node.",
+                    "These nodes may still have the new program: {}. No other node was restarted, because that could cost the quorum. When the node is back, upgrade to the program that all should run. If it cannot start, move `wharfie.previous` over `wharfie` on its host, and restart it.",
                     names.collect::<Vec<_>>().join(", ")
                 ))
             })?;
