@@ -59,7 +59,9 @@ export function line(points, field, label, limit = 0) {
     const x = ((point.at - first) / Math.max(1, last - first)) * width;
     return `${x.toFixed(1)},${(height - 1 - (point[field] / top) * (height - 3)).toFixed(1)}`;
   };
-  const path = points.map(place).join(" ");
+  // A single sample is a level, and would otherwise look like a decline.
+  const drawn = points.length === 1 ? [points[0], { ...points[0], at: first + 1 }] : points;
+  const path = drawn.map(place).join(" ");
   return drawing("svg", { class: "chart", viewBox: `0 0 ${width} ${height}`, preserveAspectRatio: "none", role: "img", "aria-label": label },
     drawing("polygon", { points: `0,${height} ${path} ${width},${height}` }),
     drawing("polyline", { points: path, "vector-effect": "non-scaling-stroke" }));
