@@ -285,15 +285,23 @@ pub(super) fn release_memory() {
 /// If a value owns one of these descriptors, the caller must never use or drop that value again.
 pub(super) unsafe fn close_from(first: RawFd) -> nix::Result<()> {
     // SAFETY: the caller guarantees that nothing uses these descriptors again.
-    let result = unsafe { libc::close_range(first.cast_unsigned(), libc::c_uint::MAX, 0) };
-    Errno::result(result).map(drop)
+    unsafe { close_range(first, 0) }
 }
 
 /// Marks all descriptors from `first` on to be closed by the next execve.
 pub(super) fn close_on_exec_from(first: RawFd) -> nix::Result<()> {
-    let flags = libc::CLOSE_RANGE_CLOEXEC.cast_signed();
     // SAFETY: with this flag, every descriptor stays open for as long as this program runs.
-    let result = unsafe { libc::close_range(first.cast_unsigned(), libc::c_uint::MAX, flags) };
+    unsafe { close_range(first, libc::CLOSE_RANGE_CLOEXEC) }
+}
+
+/// Calls close_range(2) directly, because glibc has no wrapper before 2.34.
+///
+/// # Safety
+///
+/// As [`close_from`], unless `flags` keep the descriptors open.
+unsafe fn close_range(first: RawFd, flags: libc::c_uint) -> nix::Result<()> {
+    // SAFETY: the call takes no pointers, and the caller answers for the descriptors.
+    let result = unsafe { libc::syscall(libc::SYS_close_range, first, libc::c_uint::MAX, flags) };
     Errno::result(result).map(drop)
 }
 
