@@ -119,6 +119,9 @@ impl Git {
         command
             .args(arguments)
             .env("GIT_ALLOW_PROTOCOL", "git:http:https:ssh")
+            // For the reflog, Git would look up the host's name, which takes long if no name server responds.
+            .env("GIT_COMMITTER_NAME", "wharfie")
+            .env("GIT_COMMITTER_EMAIL", "wharfie@localhost")
             .envs(self.environment.iter().cloned())
             .stdin(Stdio::null())
             .kill_on_drop(true);
@@ -190,5 +193,9 @@ mod tests {
         assert_eq!(fs::metadata(&file).unwrap().mode() & 0o777, 0o640);
         let count = git.run(&["rev-list", "--count", "HEAD"]).await.unwrap();
         assert_eq!(count, "1");
+        // Without this identity, Git 2.47.3 asks DNS for the host's name, and waits 10 s for a silent server.
+        // Source: git-commit(1), "Commit information".
+        let reflog = fs::read_to_string(clone.path().join(".git/logs/HEAD")).unwrap();
+        assert!(reflog.contains("<wharfie@localhost>"), "{reflog}");
     }
 }
