@@ -13,6 +13,7 @@ pub(crate) mod delivery;
 pub(crate) mod deploy;
 mod deploy_check;
 mod dns_provider;
+mod durations;
 mod exposed_port;
 mod former;
 mod history;

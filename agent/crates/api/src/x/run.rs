@@ -48,6 +48,7 @@ pub(super) async fn run(
 ) -> ApiResult<Json<RunCreated>> {
     let by = user_of(context, &request);
     let mut body: RunRequest = request.json_exact().await?;
+    super::durations::check(&(&body.stack.services, &body.stack.volumes, &body.spec))?;
     check_name(&body.stack, name)?;
     wait_for_restored_workers(context).await?;
     let logins = login::parse(body.registry_auth.as_deref())?;
