@@ -81,7 +81,7 @@ is "and does not restart the node" "$pid" "$(service_pid)"
 
 # The next version reads another settings file.
 LC_ALL=C sed s,/etc/wharfie/agent.yaml,/etc/wharfie/later.yaml,g ../bin/wharfie >../next && chmod +x ../next
-version() { guest <<<'grep -c /etc/wharfie/later.yaml "/proc/$(systemctl show --property MainPID --value wharfie)/exe"'; }
+version() { guest <<<'grep -c -m1 /etc/wharfie/later.yaml "/proc/$(systemctl show --property MainPID --value wharfie)/exe"'; }
 containers=$(wharfie ps -q)
 while [ ! -e ../enough ]; do
     for number in 1 2 3; do page $number || echo "lost on server $number"; done

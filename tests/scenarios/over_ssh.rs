@@ -179,7 +179,7 @@ fn an_upgrade_goes_back_at_the_first_node_that_fails() {
     under_load(&servers, 2, || {
         // The first run upgrades the worker, keeps a second run out, and is interrupted.
         let interrupted = "timeout 300 ../next cluster upgrade --monitor 5m 2>../first.log & first=$!
-            for try in $(seq 600); do ssh root@10.77.0.2 'test -S /run/wharfie/wharfie.sock && ! pgrep -f wharfie.previou[s] \\
+            for try in $(seq 600); do ssh root@10.77.0.2 'test -S /run/wharfie/wharfie.sock && ! pgrep -f wharfi[e].previous \\
                 && grep -qs later.yaml /usr/local/bin/wharfie' && break; sleep 0.2; done
             ../next cluster upgrade
             kill -INT $first; wait $first; cat ../first.log";
