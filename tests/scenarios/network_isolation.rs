@@ -171,3 +171,22 @@ fn an_internal_network_has_no_way_out_through_the_ingress_or_the_userland_proxy(
         }
     });
 }
+
+#[test]
+fn a_network_that_cannot_be_created_leaves_no_bridge() {
+    let host = Host::new();
+    let bridges = || host.shell("ip -o link show type bridge | wc -l").stdout;
+    let before = bridges();
+    // IPv6 needs 1,280 bytes (RFC 8200, section 5).
+    let stack = "
+services: {web: {image: 'busybox:1.35', init: true, command: sleep 1000}}
+networks: {default: {enable_ipv6: true, driver_opts: {com.docker.network.driver.mtu: '1000'}}}
+";
+    let up = host.compose("app", stack, "up -d --wait --wait-timeout 3");
+    up.fails_with(1);
+    host.wharfie("-p app down -t0").succeeds();
+    eventually("the bridge is gone", || {
+        let now = bridges();
+        (now == before).then_some(()).ok_or(now)
+    });
+}

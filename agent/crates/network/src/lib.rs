@@ -74,6 +74,7 @@ use tokio::time::Instant;
 use wharfie_model::assignment::{AssignedNetwork, AssignedOverlay};
 use wharfie_model::container::{Protocol, PublishedPort};
 use wharfie_model::id::{ContainerId, NetworkId};
+use wharfie_sys::error_chain::ErrorChain;
 use wharfie_sys::namespace::NetworkNamespace;
 use wharfie_sys::{nfnetlink, nft_batch, tasks};
 
@@ -315,6 +316,21 @@ impl Networks {
             // The network's interfaces are created along with the containers.
             return Ok(());
         }
+        let is_recorded = || self.state().networks.contains_key(&network.id);
+        let is_new = !is_recorded();
+        let outcome = self.create_or_repair(network).await;
+        // The caller removes only the networks that it has seen succeed.
+        if outcome.is_err()
+            && is_new
+            && is_recorded()
+            && let Err(error) = self.remove(&network.id).await
+        {
+            tracing::warn!(error = %ErrorChain(&error), "cannot remove a half-created network");
+        }
+        outcome
+    }
+
+    async fn create_or_repair(&self, network: &AssignedNetwork) -> Result<(), NetworkError> {
         let _changing = self.change_lock.read().await;
         let mut record = self.check_network(network)?;
         if let Some(overlay) = &record.overlay {

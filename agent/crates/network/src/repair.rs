@@ -188,14 +188,18 @@ impl Networks {
             .links()
             .await
             .map_err(kernel("list interfaces"))?;
+        // One network that cannot be repaired must not keep the others broken.
+        let mut outcome = Ok(());
         for network in networks.values() {
-            if bridge::is_intact(&self.netlink, &links, network).await? {
-                bridge::restore_route(&self.netlink, &links, network).await?;
-            } else {
+            let repaired = async {
+                if bridge::is_intact(&self.netlink, &links, network).await? {
+                    return bridge::restore_route(&self.netlink, &links, network).await;
+                }
                 let bridge = &network.bridge;
                 tracing::warn!(bridge, "another program changed a bridge; restoring it");
-                bridge::ensure(&self.netlink, &self.instance, network).await?;
-            }
+                bridge::ensure(&self.netlink, &self.instance, network).await
+            };
+            outcome = outcome.and(repaired.await);
         }
         self.reattach_interfaces(
             &networks.into_values().collect::<Vec<_>>(),
@@ -205,7 +209,7 @@ impl Networks {
         if change == HostChange::Tables {
             self.accept_in_iptables().await;
         }
-        Ok(())
+        outcome
     }
 
     /// Drops the records of container interfaces that disappeared along with their parent host

@@ -60,7 +60,12 @@ impl NetworkOptions {
             options,
             errors: Vec::new(),
         };
-        let mtu = reader.parse("driver.mtu", "a number of bytes", |text| text.parse().ok());
+        let mtu = reader.parse("driver.mtu", "a number of bytes from 68 to 65535", |text| {
+            // The limits of a Linux bridge. 0 selects the default.
+            text.parse()
+                .ok()
+                .filter(|mtu| matches!(mtu, 0 | 68..=65535))
+        });
         let mut flag = |option| reader.parse(option, "true or false", parse_bool);
         let inter_container = flag("bridge.enable_icc");
         let masquerade = flag("bridge.enable_ip_masquerade");
@@ -166,6 +171,8 @@ mod tests {
         for (option, value, is_refused) in [
             ("bridge.enable_icc", "no", true),
             ("driver.mtu", "1k", true),
+            ("driver.mtu", "1", true),
+            ("driver.mtu", "9000", false),
             ("bridge.host_binding_ipv4", "localhost", true),
             ("bridge.host_binding_ipv4", "::1", false),
             ("bridge.gateway_mode_ipv4", "isolated", true),
