@@ -75,7 +75,7 @@ impl Prepared {
             unbuilt,
         } = request.json_exact().await?;
         check_name(&stack, name)?;
-        super::durations::check(&(&stack.services, &stack.volumes, &options))?;
+        super::durations::check(&(&stack.services, &stack.volumes, &options, &pull))?;
         let logins = login::parse(registry_auth.as_deref())?;
         let file_policies = FilePolicies::replace(&mut stack, pull, &built);
         let (by, commit) = match super::sources::deployer_and_commit(context, request)? {
