@@ -3,7 +3,7 @@
 use wharfie_model::notation::volume::{VolumeMapping, VolumeOption, parse_target};
 
 use crate::checker::Checker;
-use crate::document::{Node, Value};
+use crate::document::{Node, Tag, Value};
 use crate::lint::Rule;
 
 pub(crate) fn volume(checker: &mut Checker<'_>, node: Node) -> Node {
@@ -91,7 +91,8 @@ fn finish(checker: &mut Checker<'_>, mut node: Node) -> Node {
     if node.as_map().is_none() {
         return node;
     }
-    if node.get("type").is_none() {
+    // `!reset` removes the key later.
+    if node.get("type").is_none_or(|kind| kind.tag == Tag::Reset) {
         let title = format!("{} has no `type`", checker.describe());
         let help = "write `type: volume`, `type: bind` or `type: tmpfs`";
         checker.problems.error(span, title).set_help(help);
