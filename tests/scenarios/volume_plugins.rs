@@ -62,8 +62,9 @@ volumes:
     host.kill_agent();
     host.shell(&format!("kill -9 {pid}")).succeeds();
     host.start_agent();
+    // Looking at the mount itself, as mountpoint(1) does, could make the unmount fail as busy.
     eventually("the plugin has unmounted it", || {
-        (host.run("mountpoint", &[&mount]).code != 0)
+        (!host.shell("cat /proc/self/mounts").stdout.contains(&mount))
             .then_some(())
             .ok_or_else(|| volumes(&host))
     });
