@@ -14,6 +14,7 @@
 //! Both requests are sent in one system call, which leaves a brief moment without an entry. A
 //! kernel without `CONFIG_NF_CONNTRACK_ZONES` rejects the copy, but the flow still moves.
 
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::net::{IpAddr, SocketAddr};
 
 use wharfie_sys::nfnetlink::{attribute, nested, request};
@@ -78,11 +79,14 @@ fn copy_request(entry: &Entry) -> Vec<u8> {
 }
 
 /// Returns the zone for an entry's copy. A flow that moves twice in a short time has two copies,
-/// which must be in different zones. An entry's ID is a hash.
+/// which must be in different zones. An entry's ID is not enough: it is a hash of the original tuple
+/// and of the entry's memory, which the next entry may reuse (`nf_ct_get_id` in the kernel).
 fn zone(entry: &Entry) -> u16 {
-    let start = entry.id.first_chunk().copied().unwrap_or_default();
+    let mut hasher = DefaultHasher::new();
+    (&entry.id, entry.flow.reply_source).hash(&mut hasher);
+    let [high, low, ..] = hasher.finish().to_be_bytes();
     // Zone 0 is the zone that all packets are in.
-    u16::from_be_bytes(start).max(1)
+    u16::from_be_bytes([high, low]).max(1)
 }
 
 fn translation(to: SocketAddr) -> Vec<u8> {
