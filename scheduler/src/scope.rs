@@ -94,7 +94,7 @@ pub fn check_stack(state: &State, scope: &StackScope, stack: &Stack) -> Result<(
     review.finish()
 }
 
-/// Checks the limits of a build's steps, like those of a container.
+/// Checks the limits of a build's steps, like a container's limits.
 ///
 /// # Errors
 ///

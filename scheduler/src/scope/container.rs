@@ -75,7 +75,7 @@ pub(super) fn review(review: &mut Review<'_>, container: &ContainerSpec) {
         logging,
         resources,
         ulimits,
-        // The runtime sets only those of the container's own namespaces.
+        // The runtime sets only the sysctls of the container's own namespaces.
         sysctls: _,
         devices,
         vendor_devices,
@@ -242,7 +242,7 @@ fn log_settings(review: &mut Review<'_>, logging: &Logging) {
     let has_local_options = (options.keys()).all(|name| local_options.contains(&name.as_str()));
     let driver = match requested.as_deref() {
         None | Some("" | "json-file" | "local" | "none") if has_local_options => return,
-        // The options are merged with those of the host's default driver.
+        // The options are merged with the options of the host's default driver.
         None | Some("") => "syslog",
         Some(driver) => driver,
     };

@@ -12,7 +12,7 @@ pub(super) fn review(review: &mut Review<'_>, route: &HttpRoute) {
         path: _,
         port: _,
         protocol: _,
-        // Its secrets are checked below, like that of `basic_auth`.
+        // Its secrets are checked below, like the secret of `basic_auth`.
         tls: _,
         rules:
             RouteRules {

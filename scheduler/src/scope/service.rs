@@ -1,4 +1,4 @@
-//! The attributes of a service that a scope may set, besides those of its containers.
+//! The attributes of a service that a scope may set, besides its containers' attributes.
 
 use wharfie_model::scope::GrantKind;
 use wharfie_model::service::{Placement, ServiceMode, ServiceSpec, UpdatePolicy};

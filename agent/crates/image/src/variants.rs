@@ -2,7 +2,7 @@
 //!
 //! | the image was | its platforms are |
 //! |---|---|
-//! | built, loaded or pushed for several platforms | those of the images behind its name |
+//! | built, loaded or pushed for several platforms | the platforms of the images behind its name |
 //! | pulled through an index | those that the index lists, although only one image is here |
 //! | anything else | the one in its config |
 

@@ -101,7 +101,7 @@ struct Stored {
     contexts: BTreeMap<String, Definition>,
 }
 
-/// The user's contexts. wharfie's own hide those of Docker that have the same name.
+/// The user's contexts. wharfie's own contexts hide Docker contexts with the same name.
 #[derive(Debug)]
 pub(crate) struct ContextStore {
     /// `None` if the user has no home directory.

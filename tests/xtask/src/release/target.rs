@@ -2,7 +2,7 @@
 
 use super::VERSION;
 
-/// The oldest C library that the Linux binaries run with: that of Debian 10 and RHEL 8. Ubuntu 20.04 has 2.31.
+/// The oldest C library that the Linux binaries run with, as in Debian 10 and RHEL 8. Ubuntu 20.04 has 2.31.
 pub(super) const GLIBC: &str = "2.28";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]

@@ -198,7 +198,7 @@ pub(crate) async fn unbuilt(
     Ok(services)
 }
 
-/// Returns those of a build's `platforms` that a cluster with several architectures needs. Otherwise, as in Docker
+/// Returns a build's `platforms` that a cluster with several architectures needs. Otherwise, as in Docker
 /// Compose, the list is empty: the containers need the image for one platform only.
 async fn platforms_of_nodes(
     client: &Client,
