@@ -99,10 +99,11 @@ fn a_failure_leaves_the_server_as_it_was_and_says_what_to_do() {
         .says("would install /usr/local/bin/wharfie");
     unchanged();
 
-    // The port is taken, so a signal that comes late cannot find a cluster.
+    // The port is taken, so a signal that comes late cannot find a cluster. The second signal goes
+    // to the process group, as from a closed terminal, and ends the ssh that is undoing.
     let interrupted = "{ timeout 300 wharfie cluster init --listen-addr 10.77.0.2:22 root@10.77.0.2 2>../init.log & init=$!
         for try in $(seq 6000); do grep -qs 'start the node' ../init.log && break; sleep 0.02; done
-        sleep 0.1; kill -HUP $init; wait $init; cat ../init.log; }";
+        sleep 0.1; kill -HUP $init; sleep 0.05; kill -HUP -$init; wait $init; cat ../init.log; }";
     servers.run(interrupted).says("all changes were undone");
     unchanged();
 

@@ -17,6 +17,10 @@ use super::steps::{self, Action};
 use crate::error::{CliError, INTERRUPTED};
 use crate::project::Context;
 
+/// How often a command that restores a host is tried. A closed terminal and timeout(1) each send two
+/// signals, and the second one ends the ssh that the first one has caused to start.
+const UNDO_ATTEMPTS: u32 = 3;
+
 pub(crate) struct Setup {
     pub(crate) host: Host,
     /// The commands that restore the host, last one first.
@@ -127,15 +131,25 @@ impl Setup {
             return;
         }
         let (shell, address) = (&self.host.shell, self.host.address());
+        let mut attempt = 1;
         while let Some(command) = commands.last() {
-            if let Err(error) = shell.run_in_turn(command).await {
-                commands.reverse();
-                let error = error.context(format!("cannot undo the changes to {address}"));
-                let hint = format!("Run as root on that host:\n  {}", commands.join("\n  "));
-                error.hint(hint).report(context.error_color());
-                return;
+            match shell.run_in_turn(command).await {
+                Ok(()) => {
+                    commands.pop();
+                    attempt = 1;
+                }
+                Err(_) if attempt < UNDO_ATTEMPTS => {
+                    output::note(format!("{address}: trying again to undo the changes"));
+                    attempt += 1;
+                }
+                Err(error) => {
+                    commands.reverse();
+                    let error = error.context(format!("cannot undo the changes to {address}"));
+                    let hint = format!("Run as root on that host:\n  {}", commands.join("\n  "));
+                    error.hint(hint).report(context.error_color());
+                    return;
+                }
             }
-            commands.pop();
         }
         // The shared login may have a group that is gone.
         shell.log_out().await;

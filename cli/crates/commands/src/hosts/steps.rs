@@ -13,7 +13,8 @@ pub(super) struct Step {
     /// Completes the phrases "would …" and "cannot …".
     pub(super) description: String,
     pub(super) action: Action,
-    /// Shell commands, in order. They also work if the step was interrupted or has failed.
+    /// Shell commands, in order. They also work if the step was interrupted or has failed, and
+    /// each may be run twice.
     pub(super) undo: Vec<String>,
 }
 
