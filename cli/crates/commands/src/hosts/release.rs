@@ -119,9 +119,15 @@ impl Programs {
             .get_or_try_init(|| location.program(architecture))
             .await;
         program.map(Vec::as_slice).map_err(|error| {
+            let hint = match error {
+                ReleaseError::Checksum(_) | ReleaseError::Unpack { .. } => {
+                    "The release is damaged. Download it again."
+                }
+                _ => "Name the directory or URL of a release with --from.",
+            };
             CliError::from(error)
                 .context(format!("no program for linux-{}", architecture.as_str()))
-                .hint("Name the directory or URL of a release with --from.")
+                .hint(hint)
         })
     }
 }
