@@ -146,6 +146,42 @@ fn a_file_whose_context_is_unknown_goes_nowhere() {
 }
 
 #[test]
+fn a_project_name_does_not_bypass_a_context_in_files_that_cannot_be_loaded() {
+    let projects = [
+        TestProject::with(STACK).env("COMPOSE_FILE", "compose.yaml:missing.yaml"),
+        TestProject::with("include: [base.yaml, missing.yaml]").file("base.yaml", STACK),
+        (TestProject::empty().env("COMPOSE_FILE", "app/compose.yaml"))
+            .file("app/compose.yaml", STACK)
+            .file("app/.env", "A='unterminated"),
+    ];
+    for project in projects.map(with_contexts) {
+        project.run("context use test");
+        says(&project, "-p app down", "may name a context");
+        says(&project, "-c prod -p app down", "unix:///nowhere/prod");
+    }
+    let without_context = [
+        TestProject::empty(),
+        TestProject::with("services: [").env("COMPOSE_FILE", "compose.yaml:missing.yaml"),
+    ];
+    for project in without_context.map(with_contexts) {
+        project.run("context use test");
+        says(&project, "-p app down", "unix:///nowhere/test");
+    }
+}
+
+#[test]
+fn a_pipe_names_a_context_and_can_still_be_loaded() {
+    let project = with_contexts(TestProject::empty().env("COMPOSE_FILE", "pipe"));
+    let pipe = project.path().join("pipe");
+    nix::unistd::mkfifo(&pipe, nix::sys::stat::Mode::S_IRWXU).unwrap();
+    for line in ["-p app down", "-p app up -d"] {
+        let pipe = pipe.clone();
+        std::thread::spawn(move || std::fs::write(pipe, STACK).unwrap());
+        says(&project, line, "unix:///nowhere/prod");
+    }
+}
+
+#[test]
 fn a_context_of_docker_is_used_only_by_name_and_only_for_wharfie() {
     let project = with_contexts(TestProject::empty()).env("DOCKER_CONTEXT", "desktop");
     let socket = project.path().join("docker.sock");

@@ -63,6 +63,12 @@ impl CliError {
         causes.any(|cause| matches!(cause.downcast_ref(), Some(ApiError::DryRun)))
     }
 
+    /// Returns whether one of the causes has this type.
+    pub(crate) fn is<E: std::error::Error + 'static>(&self) -> bool {
+        let mut causes = self.cause.iter().flat_map(anyhow::Error::chain);
+        causes.any(<dyn std::error::Error>::is::<E>)
+    }
+
     /// Returns the HTTP status, if the node responded with an error.
     pub(crate) fn status(&self) -> Option<u16> {
         let mut causes = self.cause.iter().flat_map(anyhow::Error::chain);

@@ -726,10 +726,7 @@ impl Context {
             return self.resolve_files(discover::split_compose_file(list, separator).into_iter());
         }
         let Some(found) = discover::find(base, &|path| path.is_file()) else {
-            return Err(CliError::new(format!(
-                "no Compose file found in {} or any parent directory",
-                base.display()
-            ))
+            return Err(CliError::from(NoComposeFile(base.to_owned()))
             .hint("Create a compose.yaml, or specify a file with -f. `wharfie container run` does not need one."));
         };
         if warnings == Warnings::Shown
@@ -869,6 +866,11 @@ impl Context {
         }
     }
 }
+
+/// The search for Compose files, starting in this directory, has found none.
+#[derive(Debug, thiserror::Error)]
+#[error("no Compose file found in {0} or any parent directory")]
+struct NoComposeFile(PathBuf);
 
 /// The Compose files of a project.
 #[derive(Default)]

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 #[cfg(target_os = "linux")]
 use nix::errno::Errno;
@@ -38,6 +38,8 @@ pub struct Disk {
     insecure_registries: Vec<String>,
     /// Cached results of this command's fetches, so that a branch cannot change between them.
     fetched: Mutex<Vec<(Remote, Fetched)>>,
+    /// What has been read from pipes, which would be empty the second time.
+    piped: Mutex<BTreeMap<PathBuf, Vec<u8>>>,
 }
 
 impl Disk {
@@ -48,6 +50,7 @@ impl Disk {
             environment,
             insecure_registries,
             fetched: Mutex::default(),
+            piped: Mutex::default(),
         }
     }
 
@@ -76,7 +79,15 @@ impl Disk {
 
 impl Files for Disk {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
-        read(self.open(path)?)
+        if let Some(content) = self.piped.lock().get(path) {
+            return Ok(content.clone());
+        }
+        let file = self.open(path)?;
+        let content = read(&file)?;
+        if !file.metadata()?.is_file() {
+            self.piped.lock().insert(path.to_owned(), content.clone());
+        }
+        Ok(content)
     }
 
     fn head(&self, path: &Path) -> Vec<u8> {
@@ -179,9 +190,8 @@ mod tests {
             root: root.clone(),
         };
         let disk = Disk {
-            environment: BTreeMap::new(),
-            insecure_registries: Vec::new(),
             fetched: Mutex::new(vec![(Remote::Artifact("app".to_owned()), fetched)]),
+            ..Disk::new(BTreeMap::new(), Vec::new())
         };
         assert_eq!(disk.read(&root.join("sub/inside")).unwrap(), b"own");
         assert_eq!(disk.read(&marker).unwrap(), b"marker");

@@ -1,4 +1,4 @@
-//! Lets a project be loaded twice from the same bytes, even if one of its files is a pipe or is being edited.
+//! Lets a project be loaded twice from the same bytes, even if one of its files is being edited.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,6 +19,11 @@ impl<'a> ReadOnce<'a> {
             files,
             contents: Mutex::default(),
         }
+    }
+
+    /// Returns the contents of the files that have been read.
+    pub fn into_contents(self) -> impl Iterator<Item = Vec<u8>> {
+        self.contents.into_inner().into_values()
     }
 }
 

@@ -5,15 +5,15 @@
 //! a later load names another destination, the command fails.
 
 use std::collections::BTreeMap;
-use std::fs::File;
+use std::io;
 
 use hyper::Method;
 use hyper::header::SERVER;
 use wharfie_client::{Client, Endpoint, Notice};
-use wharfie_compose::{FileContext, Source};
-use wharfie_compose_files::disk;
+use wharfie_compose::{FileContext, Files, Source};
+use wharfie_compose_files::read_once::ReadOnce;
 
-use super::{Context, ServiceSelection, Warnings, name_steps};
+use super::{Context, NoComposeFile, ServiceSelection, Warnings, name_steps};
 use crate::args::{Global, ProgressMode};
 use crate::contexts::managers::Managers;
 use crate::contexts::selection::{Target, select};
@@ -147,28 +147,42 @@ impl Context {
     /// Records the context of the Compose files for a command that does not load them, or not yet.
     /// `up` would follow it, so `-p NAME down` must too.
     ///
-    /// Such a command works with missing or broken files, unless they seem to name a context.
+    /// Such a command works with missing or broken files, unless they may name a context.
     pub(crate) fn look_for_file_context(&self) -> Result<(), CliError> {
-        let options = self.load_options(ServiceSelection::ALL, name_steps(), Warnings::Hidden);
-        let Ok(options) = options else {
-            return Ok(());
+        let options = match self.load_options(ServiceSelection::ALL, name_steps(), Warnings::Hidden)
+        {
+            Ok(options) => options,
+            Err(error) if error.is::<NoComposeFile>() => return Ok(()),
+            Err(_) => return self.require_chosen_target(),
         };
-        let texts: Option<Vec<String>> = options.files.iter().map(repeatable_text).collect();
-        let text = texts.unwrap_or_default().concat();
-        let may_name_one = text.contains("x-wharfie") && text.contains("context");
-        if !may_name_one && !text.contains("include") {
+        let files = ReadOnce::new(&self.disk);
+        let Ok(text) = concatenate(&options.files, &files) else {
+            return self.require_chosen_target();
+        };
+        if !may_name_context(&text) && !text.contains("include") {
             return Ok(());
         }
-        match wharfie_compose::load(&options, &self.disk) {
-            Ok(project) => self.follow_file(project.context.as_ref()),
-            Err(_) if may_name_one && self.chosen_target().is_none() => Err(CliError::new(
-                "the Compose file may name a context, but it has errors",
-            )
-            .hint(
-                "`wharfie config` shows them. Correct them, or choose the cluster with --context.",
-            )),
-            Err(_) => Ok(()),
+        if let Ok(project) = wharfie_compose::load(&options, &files) {
+            return self.follow_file(project.context.as_ref());
         }
+        let mut contents = files.into_contents();
+        if may_name_context(&text)
+            || contents.any(|content| may_name_context(&String::from_utf8_lossy(&content)))
+        {
+            return self.require_chosen_target();
+        }
+        Ok(())
+    }
+
+    /// Fails unless the user has said where the command goes, since the files cannot.
+    fn require_chosen_target(&self) -> Result<(), CliError> {
+        if self.chosen_target().is_some() {
+            return Ok(());
+        }
+        let error = CliError::new("the Compose file may name a context, but it has errors");
+        Err(error.hint(
+            "`wharfie config` shows them. Correct them, or choose the cluster with --context.",
+        ))
     }
 
     fn target(&self) -> Result<Target, CliError> {
@@ -277,11 +291,19 @@ async fn check_is_wharfie(name: &str, client: &Client) -> Result<(), CliError> {
     .hint("Select another one with --context or `wharfie context use`."))
 }
 
-/// Returns the text of a Compose file, unless it is missing or can be read only once, like a pipe.
-fn repeatable_text(source: &Source) -> Option<String> {
-    match &source.text {
-        Some(text) => Some(text.clone()),
-        None if source.path.is_file() => File::open(&source.path).and_then(disk::read_text).ok(),
-        None => None,
+/// Returns the text of all Compose files that exist.
+fn concatenate(sources: &[Source], files: &dyn Files) -> io::Result<String> {
+    let mut all = String::new();
+    for source in sources {
+        match &source.text {
+            Some(text) => all.push_str(text),
+            None if !files.exists(&source.path) => {}
+            None => all.push_str(&String::from_utf8_lossy(&files.read(&source.path)?)),
+        }
     }
+    Ok(all)
+}
+
+fn may_name_context(text: &str) -> bool {
+    text.contains("x-wharfie") && text.contains("context")
 }
