@@ -8,6 +8,11 @@ mod pattern;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use crate::budget::Budget;
+
+/// Limit on `${…}` inside `${…}`, since each level uses stack space.
+const MAX_NESTING: usize = 50;
+
 /// How quotes are handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Quotes {
@@ -33,25 +38,33 @@ enum Escapes {
 pub(super) struct Variables<'a> {
     pub(super) escape: char,
     pub(super) lookup: &'a dyn Fn(&str) -> Option<String>,
+    budget: &'a Budget,
     pub(super) unset: BTreeSet<String>,
 }
 
 impl<'a> Variables<'a> {
-    pub(super) fn new(escape: char, lookup: &'a dyn Fn(&str) -> Option<String>) -> Self {
+    pub(super) fn new(
+        escape: char,
+        lookup: &'a dyn Fn(&str) -> Option<String>,
+        budget: &'a Budget,
+    ) -> Self {
         Self {
             escape,
             lookup,
+            budget,
             unset: BTreeSet::new(),
         }
     }
 
     /// # Errors
     ///
-    /// A message for an unclosed quote or brace, an unknown modifier, or a required variable without a value.
+    /// A message for an unclosed quote or brace, an unknown modifier, a required variable without a value, or an
+    /// exhausted budget.
     pub(super) fn expand(&mut self, text: &str, quotes: Quotes) -> Result<String, String> {
         let mut scanner = Scanner {
             rest: text,
             quotes,
+            nesting: 0,
             variables: self,
         };
         scanner.text(None, Escapes::Removed)
@@ -61,6 +74,7 @@ impl<'a> Variables<'a> {
 struct Scanner<'t, 'v, 'a> {
     rest: &'t str,
     quotes: Quotes,
+    nesting: usize,
     variables: &'v mut Variables<'a>,
 }
 
@@ -148,7 +162,12 @@ impl Scanner<'_, '_, '_> {
     fn variable(&mut self) -> Result<String, String> {
         let written = self.rest;
         let name = name_at(written.strip_prefix('{').unwrap_or(written));
+        if self.nesting == MAX_NESTING {
+            return Err(format!("more than {MAX_NESTING} substitutions are nested"));
+        }
+        self.nesting += 1;
         let value = self.substitution();
+        self.nesting -= 1;
         let is_kept = self.quotes == Quotes::Shown && !name.is_empty();
         if is_kept && (self.variables.lookup)(name).is_none() {
             return Ok(format!("${}", &written[..written.len() - self.rest.len()]));
@@ -162,7 +181,7 @@ impl Scanner<'_, '_, '_> {
             return Ok(if name.is_empty() {
                 "$".to_owned()
             } else {
-                self.value(&name).unwrap_or_default()
+                self.value(&name)?
             });
         }
         self.next();
@@ -172,7 +191,7 @@ impl Scanner<'_, '_, '_> {
         }
         let modifier = self.next();
         match modifier {
-            Some('}') => Ok(self.value(&name).unwrap_or_default()),
+            Some('}') => Ok(self.value(&name)?),
             Some(':') => match self.next() {
                 Some(operator @ ('-' | '+' | '?')) => {
                     self.conditional(&name, operator, Empty::IsUnset)
@@ -187,8 +206,15 @@ impl Scanner<'_, '_, '_> {
                     self.next();
                 }
                 let pattern = self.text(Some('}'), Escapes::Kept)?;
-                let value = self.value(&name).unwrap_or_default();
-                Ok(pattern::trim(&value, &pattern, side == '#', greedy))
+                let value = self.value(&name)?;
+                let budget = self.variables.budget;
+                Ok(pattern::trim(
+                    &value,
+                    &pattern,
+                    side == '#',
+                    greedy,
+                    budget,
+                )?)
             }
             Some('/') => {
                 let all = self.peek() == Some('/');
@@ -197,8 +223,15 @@ impl Scanner<'_, '_, '_> {
                 }
                 let pattern = self.text(Some('/'), Escapes::Kept)?;
                 let replacement = self.text(Some('}'), Escapes::Kept)?;
-                let value = self.value(&name).unwrap_or_default();
-                Ok(pattern::replace(&value, &pattern, &replacement, all))
+                let value = self.value(&name)?;
+                let budget = self.variables.budget;
+                Ok(pattern::replace(
+                    &value,
+                    &pattern,
+                    &replacement,
+                    all,
+                    budget,
+                )?)
             }
             Some(other) => Err(unsupported(&other.to_string())),
             None => Err("syntax error: missing '}'".into()),
@@ -207,7 +240,7 @@ impl Scanner<'_, '_, '_> {
 
     fn conditional(&mut self, name: &str, operator: char, empty: Empty) -> Result<String, String> {
         // The variable may be unset: that is the purpose of the operator.
-        let value = (self.variables.lookup)(name);
+        let value = self.look_up(name)?;
         let word = self.text(Some('}'), Escapes::Removed)?;
         let set = value.filter(|value| empty == Empty::IsSet || !value.is_empty());
         match (operator, set) {
@@ -228,12 +261,20 @@ impl Scanner<'_, '_, '_> {
         name.to_owned()
     }
 
-    fn value(&mut self, name: &str) -> Option<String> {
-        let value = (self.variables.lookup)(name);
+    /// Returns the value of a variable. One that is unset is noted, and counts as empty.
+    fn value(&mut self, name: &str) -> Result<String, String> {
+        let value = self.look_up(name)?;
         if value.is_none() {
             self.variables.unset.insert(name.to_owned());
         }
-        value
+        Ok(value.unwrap_or_default())
+    }
+
+    fn look_up(&self, name: &str) -> Result<Option<String>, String> {
+        let value = (self.variables.lookup)(name);
+        let bytes = value.as_ref().map_or(0, String::len);
+        self.variables.budget.spend(bytes)?;
+        Ok(value)
     }
 }
 
@@ -289,8 +330,7 @@ pub(super) fn split(text: &str, escape: char) -> Vec<Range<usize>> {
 /// Removes the quotes from a word, without expanding variables.
 pub(super) fn unquote(word: &str, escape: char) -> String {
     let keep = |name: &str| Some(format!("${name}"));
-    let mut variables = Variables::new(escape, &keep);
-    variables
+    Variables::new(escape, &keep, &Budget::default())
         .expand(word, Quotes::Removed)
         .unwrap_or_else(|_| word.to_owned())
 }
@@ -308,7 +348,7 @@ mod tests {
             "s" => Some("a**".to_owned()),
             _ => None,
         };
-        let shown = Variables::new('\\', &lookup).expand(text, Quotes::Removed);
+        let shown = Variables::new('\\', &lookup, &Budget::default()).expand(text, Quotes::Removed);
         assert_eq!(
             shown.unwrap_or_else(|error| format!("error: {error}")),
             expected,
@@ -361,7 +401,7 @@ mod tests {
     fn heredocs_keep_quotes_and_lose_backslashes() {
         let lookup = |name: &str| (name == "X").then(|| "x".to_owned());
         let expand = |text: &str| {
-            Variables::new('\\', &lookup)
+            Variables::new('\\', &lookup, &Budget::default())
                 .expand(text, Quotes::Kept)
                 .unwrap()
         };
@@ -375,7 +415,7 @@ mod tests {
     fn commands_are_shown_with_their_quotes_and_unknown_variables() {
         let lookup = |name: &str| (name == "X").then(|| "x".to_owned());
         let text = "[ \"$X\" = '$X' ] && echo ${X:-y} ${Y:-$X} $Y \"$(id)\"";
-        let shown = Variables::new('\\', &lookup).expand(text, Quotes::Shown);
+        let shown = Variables::new('\\', &lookup, &Budget::default()).expand(text, Quotes::Shown);
         assert_eq!(
             shown.unwrap(),
             "[ \"x\" = '$X' ] && echo x ${Y:-$X} $Y \"$(id)\""

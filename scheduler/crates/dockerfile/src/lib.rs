@@ -12,6 +12,7 @@
 //! | [`parser`], [`instruction`] | flags and arguments of each instruction |
 //! | [`expand`] | variables and quotes |
 //! | [`plan`] | the stages that a target needs, as a graph of steps |
+//! | [`budget`] | the limit on what a file expands to |
 //! | [`image`] | the config of the image |
 //! | [`ignore`] | `.dockerignore`, and the wildcards of `COPY` |
 //! | [`subrequest`] | requests that are handled without a build |
@@ -41,6 +42,7 @@
 //! ```
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+mod budget;
 mod expand;
 pub mod ignore;
 pub mod image;

@@ -444,3 +444,40 @@ fn problems_are_shown_in_the_source() {
         "app/Dockerfile:2\n--------------------\n   1 |     FROM a\n   2 | >>> RUN x && \\\n   3 | >>>   y\n   4 |     RUNN z\n--------------------"
     );
 }
+
+#[test]
+fn a_short_file_cannot_take_unlimited_memory() {
+    let large = format!(
+        "FROM scratch\nENV A=aaaaaaaa\n{}",
+        "ENV A=$A$A\n".repeat(17)
+    );
+    let files = [
+        format!("FROM scratch\nENV A=a\n{}", "ENV A=$A$A\n".repeat(40)),
+        format!("ARG A=a\n{}FROM scratch", "ARG A=$A$A\n".repeat(40)),
+        format!("{large}ENV B=${{A//a/$A}}"),
+        format!("{large}{}", "RUN true\n".repeat(100)),
+        format!("{large}COPY <<END /a\n{}\nEND", "$A".repeat(100)),
+        format!("FROM scratch\n{}", "EXPOSE 1-65535\n".repeat(100)),
+        format!("FROM scratch\n{}", "USER a\n".repeat(10_000)),
+    ];
+    assert!(planned(&large, &options()).is_ok());
+    for text in files {
+        let errors = planned(&text, &options()).unwrap_err();
+        let titles: Vec<&str> = errors.iter().map(|error| error.title.as_str()).collect();
+        let expected = "the instructions and their variables expand to more than 64 MiB";
+        assert_eq!(titles, [expected], "{}", &text[text.len() - 30..]);
+    }
+}
+
+#[test]
+fn nesting_cannot_overflow_the_stack() {
+    let nested = format!("FROM scratch\nENV A={}", "${B:-".repeat(10_000));
+    let errors = planned(&nested, &options()).unwrap_err();
+    assert!(
+        errors[0]
+            .title
+            .ends_with("more than 50 substitutions are nested")
+    );
+    let wildcards = format!("FROM scratch\nENV A=${{PATH#{}}}", "*".repeat(60_000));
+    assert!(planned(&wildcards, &options()).is_ok());
+}

@@ -1,6 +1,8 @@
 //! The patterns in `${v#p}`, `${v%p}` and `${v/p/r}`: `*` and `?`, which a backslash makes literal.
 //! Character classes (`[a-z]`) are not supported.
 
+use crate::budget::{Budget, Exhausted};
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Token {
     Any,
@@ -26,7 +28,8 @@ fn parse(pattern: &str) -> Vec<Token> {
 fn match_lengths<'t>(
     tokens: &[Token],
     text: impl Iterator<Item = &'t char>,
-) -> Option<(usize, usize)> {
+    budget: &Budget,
+) -> Result<Option<(usize, usize)>, Exhausted> {
     let mut found = None;
     // The tokens that may come next.
     let mut states = vec![false; tokens.len() + 1];
@@ -39,6 +42,7 @@ fn match_lengths<'t>(
     };
     note(&states, 0);
     for (at, letter) in text.enumerate() {
+        budget.spend(states.len())?;
         let mut next = vec![false; tokens.len() + 1];
         for (state, token) in tokens
             .iter()
@@ -58,29 +62,34 @@ fn match_lengths<'t>(
         note(&next, at + 1);
         states = next;
     }
-    found
+    Ok(found)
 }
 
 /// Adds a state, and the states reachable from it without consuming a character.
-fn reach(states: &mut [bool], tokens: &[Token], state: usize) {
-    states[state] = true;
-    if tokens.get(state) == Some(&Token::Any) {
-        reach(states, tokens, state + 1);
+fn reach(states: &mut [bool], tokens: &[Token], mut state: usize) {
+    while !std::mem::replace(&mut states[state], true) && tokens.get(state) == Some(&Token::Any) {
+        state += 1;
     }
 }
 
 /// Removes the shortest or longest match at the start or the end.
-pub(super) fn trim(value: &str, pattern: &str, at_start: bool, longest: bool) -> String {
+pub(super) fn trim(
+    value: &str,
+    pattern: &str,
+    at_start: bool,
+    longest: bool,
+    budget: &Budget,
+) -> Result<String, Exhausted> {
     let mut tokens = parse(pattern);
     let letters: Vec<char> = value.chars().collect();
     let lengths = if at_start {
-        match_lengths(&tokens, letters.iter())
+        match_lengths(&tokens, letters.iter(), budget)?
     } else {
         tokens.reverse();
-        match_lengths(&tokens, letters.iter().rev())
+        match_lengths(&tokens, letters.iter().rev(), budget)?
     };
     let Some((least, most)) = lengths else {
-        return value.to_owned();
+        return Ok(value.to_owned());
     };
     let length = if longest { most } else { least };
     let kept = if at_start {
@@ -88,18 +97,25 @@ pub(super) fn trim(value: &str, pattern: &str, at_start: bool, longest: bool) ->
     } else {
         &letters[..letters.len() - length]
     };
-    kept.iter().collect()
+    Ok(kept.iter().collect())
 }
 
 /// Replaces the first match or all matches, greedily.
-pub(super) fn replace(value: &str, pattern: &str, replacement: &str, all: bool) -> String {
+pub(super) fn replace(
+    value: &str,
+    pattern: &str,
+    replacement: &str,
+    all: bool,
+    budget: &Budget,
+) -> Result<String, Exhausted> {
     let tokens = parse(pattern);
     let letters: Vec<char> = value.chars().collect();
     let mut out = String::new();
     let mut at = 0;
     while at < letters.len() {
-        match match_lengths(&tokens, letters[at..].iter()) {
+        match match_lengths(&tokens, letters[at..].iter(), budget)? {
             Some((_, longest)) if longest > 0 => {
+                budget.spend(replacement.len())?;
                 out.push_str(replacement);
                 at += longest;
                 if !all {
@@ -113,5 +129,5 @@ pub(super) fn replace(value: &str, pattern: &str, replacement: &str, all: bool) 
         }
     }
     out.extend(&letters[at..]);
-    out
+    Ok(out)
 }

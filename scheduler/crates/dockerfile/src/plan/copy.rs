@@ -120,7 +120,7 @@ impl Stages<'_> {
         for heredoc in &copy.heredocs {
             let content = if heredoc.expands {
                 let lookup = |name: &str| env.get(name).cloned().flatten();
-                let mut variables = Variables::new(reader::HEREDOC_ESCAPE, &lookup);
+                let mut variables = Variables::new(reader::HEREDOC_ESCAPE, &lookup, &self.budget);
                 match variables.expand(&heredoc.text(), Quotes::Kept) {
                     Ok(content) => content,
                     Err(message) => {

@@ -7,9 +7,9 @@ use super::parameter::{Parameter, ParameterKind};
 use super::stage::{Current, Stages};
 use super::step::MountKind;
 use crate::expand::{Quotes, Variables};
-use crate::instruction::{Kind, Word};
+use crate::instruction::{Instruction, Kind, Word};
 
-impl Stages<'_> {
+impl<'a> Stages<'a> {
     /// Records a stage's argument.
     pub(super) fn note_arg(&mut self, current: &Current<'_>, name: &str, value: Option<&String>) {
         self.parameters.push(Parameter {
@@ -47,37 +47,46 @@ impl Stages<'_> {
             Some(String::new())
         };
         // An error in the word is reported where it is expanded.
-        let _ = Variables::new(self.file.escape, &lookup).expand(&word.text, Quotes::Removed);
+        let _ = Variables::new(self.file.escape, &lookup, &self.budget)
+            .expand(&word.text, Quotes::Removed);
         used.into_inner()
     }
 
     /// Records the global arguments (before the first `FROM`) that a word uses, and the arguments
     /// that their defaults use.
     pub(super) fn note_globals(&mut self, word: &Word) {
-        let used = self.variables_of(word);
-        let file = self.file;
-        for instruction in &file.global {
-            let Kind::Arg(args) = &instruction.kind else {
+        let mut pending = self.globals_of(word);
+        pending.reverse();
+        while let Some((instruction, (name, default))) = pending.pop() {
+            let is_known =
+                |known: &Parameter| known.range == instruction.range && known.name == name.text;
+            if self.parameters.iter().any(is_known) {
                 continue;
-            };
-            for (name, default) in args.iter().filter(|(name, _)| used.contains(&name.text)) {
-                let is_known =
-                    |known: &Parameter| known.range == instruction.range && known.name == name.text;
-                if self.parameters.iter().any(is_known) {
-                    continue;
-                }
-                self.parameters.push(Parameter {
-                    kind: ParameterKind::Arg,
-                    name: name.text.clone(),
-                    value: (self.global.get(&name.text).cloned().flatten()).unwrap_or_default(),
-                    description: instruction.description_of(&name.text),
-                    required: false,
-                    range: instruction.range.clone(),
-                });
-                if let Some(default) = default {
-                    self.note_globals(default);
-                }
+            }
+            self.parameters.push(Parameter {
+                kind: ParameterKind::Arg,
+                name: name.text.clone(),
+                value: (self.global.get(&name.text).cloned().flatten()).unwrap_or_default(),
+                description: instruction.description_of(&name.text),
+                required: false,
+                range: instruction.range.clone(),
+            });
+            if let Some(default) = default {
+                pending.extend(self.globals_of(default).into_iter().rev());
             }
         }
+    }
+
+    /// Returns the global arguments that a word uses, each with its instruction and its default.
+    fn globals_of(&self, word: &Word) -> Vec<(&'a Instruction, &'a (Word, Option<Word>))> {
+        let used = self.variables_of(word);
+        let mut globals = Vec::new();
+        for instruction in &self.file.global {
+            if let Kind::Arg(args) = &instruction.kind {
+                let args = args.iter().filter(|(name, _)| used.contains(&name.text));
+                globals.extend(args.map(|arg| (instruction, arg)));
+            }
+        }
+        globals
     }
 }

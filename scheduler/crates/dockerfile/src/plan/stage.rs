@@ -13,9 +13,10 @@ use super::history::PlannedHistory;
 use super::options::BuildOptions;
 use super::parameter::Parameter;
 use super::platform::BuildPlatform;
-use super::state::{Base, Environment, StageState, environment};
+use super::state::{Base, Environment, StageState, environment, text_bytes, variable_bytes};
 use super::step::{BuildGraph, NetworkKind, Operation, RunStep, Step, StepId, Use};
 use super::variables;
+use crate::budget::{Budget, Exhausted};
 use crate::expand::{Quotes, Variables};
 use crate::image::{Empty, HealthcheckSettings, ImageDocument, ImageSettings};
 use crate::instruction::{CommandLine, Healthcheck, Instruction, Kind, Run, Word};
@@ -25,6 +26,8 @@ use crate::{Dockerfile, Stage};
 
 /// Limit on the stage nesting depth, since each level uses stack space.
 const MAX_DEPTH: usize = 100;
+/// What each instruction costs at least, which limits their number.
+const INSTRUCTION_BYTES: usize = 8 << 10;
 
 /// Plans stages, each at most once.
 pub(super) struct Stages<'a> {
@@ -36,6 +39,7 @@ pub(super) struct Stages<'a> {
     pub(super) errors: Vec<Problem>,
     pub(super) findings: Vec<Problem>,
     pub(super) parameters: Vec<Parameter>,
+    pub(super) budget: Budget,
     /// `None` while a stage is being planned.
     done: BTreeMap<usize, Option<StageState>>,
     /// Steps without an instruction, such as the context, by their operation.
@@ -84,6 +88,7 @@ impl<'a> Stages<'a> {
             errors: Vec::new(),
             findings: Vec::new(),
             parameters: Vec::new(),
+            budget: Budget::default(),
             done: BTreeMap::new(),
             sources: BTreeMap::new(),
             depth: 0,
@@ -101,14 +106,32 @@ impl<'a> Stages<'a> {
                 continue;
             };
             for (name, default) in args {
-                let given = self.options.args.get(&name.text).cloned();
-                let value = given.or_else(|| {
-                    let known = self.globals();
-                    default.as_ref().map(|default| self.expand(default, &known))
+                self.within_budget(instruction, |stages| {
+                    let known = stages.globals();
+                    stages.budget.charge(variable_bytes(&known));
+                    let given = stages.options.args.get(&name.text).cloned();
+                    let value = given.or_else(|| Some(stages.expand(default.as_ref()?, &known)));
+                    let value = value.or_else(|| stages.automatic.get(&name.text).cloned());
+                    stages.global.insert(name.text.clone(), value);
                 });
-                let value = value.or_else(|| self.automatic.get(&name.text).cloned());
-                self.global.insert(name.text.clone(), value);
             }
+        }
+    }
+
+    /// Does the work for an instruction, unless the budget is exhausted. The instruction that exhausts it gets the error.
+    fn within_budget(&mut self, instruction: &Instruction, work: impl FnOnce(&mut Self)) {
+        if self.budget.is_exhausted() {
+            return;
+        }
+        let known_errors = self.errors.len();
+        work(self);
+        let title = Exhausted.to_string();
+        let is_reported = || self.errors.iter().any(|error| error.title == title);
+        if self.budget.is_exhausted() && !is_reported() {
+            // The other errors of this work only follow from it.
+            self.errors.truncate(known_errors);
+            let range = instruction.keyword.range.clone();
+            self.errors.push(Problem::error(range, title));
         }
     }
 
@@ -125,7 +148,7 @@ impl<'a> Stages<'a> {
 
     pub(super) fn expand_with(&mut self, word: &Word, env: &Environment, check: Check) -> String {
         let lookup = |name: &str| env.get(name).cloned().flatten();
-        let mut variables = Variables::new(self.file.escape, &lookup);
+        let mut variables = Variables::new(self.file.escape, &lookup, &self.budget);
         match variables.expand(&word.text, Quotes::Removed) {
             Ok(text) => {
                 let unknown = variables.unset.into_iter();
@@ -153,6 +176,9 @@ impl<'a> Stages<'a> {
     /// Returns the state after a stage's last instruction. Returns `None` after an error, or if the
     /// config of its base is missing.
     pub(super) fn build(&mut self, number: usize) -> Option<StageState> {
+        if self.budget.is_exhausted() {
+            return None;
+        }
         if let Some(state) = self.done.get(&number) {
             return state.clone();
         }
@@ -166,7 +192,12 @@ impl<'a> Stages<'a> {
             return None;
         }
         self.depth += 1;
-        let state = self.build_stage(number, stage);
+        let mut state = None;
+        self.within_budget(&stage.instruction, |stages| {
+            state = stages.build_stage(number, stage);
+            let kept_bytes = state.as_ref().map_or(0, StageState::total_bytes);
+            stages.budget.charge(INSTRUCTION_BYTES + kept_bytes);
+        });
         self.depth -= 1;
         state
     }
@@ -356,7 +387,7 @@ impl<'a> Stages<'a> {
             _ if is_secret(name) => Some("****".to_owned()),
             value => value.cloned().flatten(),
         };
-        let mut variables = Variables::new(self.file.escape, &lookup);
+        let mut variables = Variables::new(self.file.escape, &lookup, &self.budget);
         let shown = redact_urls(&variables.expand(&text, quotes).unwrap_or(text));
         let trigger = if current.is_trigger { "ONBUILD " } else { "" };
         let keyword = instruction.keyword.text.to_ascii_uppercase();
@@ -364,6 +395,14 @@ impl<'a> Stages<'a> {
     }
 
     fn apply(&mut self, current: &mut Current<'_>) {
+        self.within_budget(current.instruction, |stages| {
+            let copied_bytes = current.state.copied_bytes();
+            stages.budget.charge(INSTRUCTION_BYTES + copied_bytes);
+            stages.apply_instruction(current);
+        });
+    }
+
+    fn apply_instruction(&mut self, current: &mut Current<'_>) {
         let instruction = current.instruction;
         let env = current.state.env.clone();
         match &instruction.kind {
@@ -456,6 +495,9 @@ impl<'a> Stages<'a> {
         for (name, default) in args {
             self.check_secret(&name.text, &name.range, "ARG");
             let env = current.state.env.clone();
+            if self.budget.spend(variable_bytes(&env)).is_err() {
+                return;
+            }
             let given = self.options.args.get(&name.text).cloned();
             let value = given.or_else(|| match default {
                 Some(default) => Some(self.expand(default, &env)),
@@ -618,6 +660,7 @@ impl<'a> Stages<'a> {
                         .push(Problem::finding(check, word.range.clone(), title));
                 }
                 match exposed(&lower) {
+                    Some(exposed) if self.budget.spend(text_bytes(&exposed)).is_err() => return,
                     Some(exposed) => all.extend(exposed),
                     None => {
                         let title = format!("invalid containerPort: {port}");

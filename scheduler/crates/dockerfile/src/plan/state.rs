@@ -12,6 +12,9 @@ use crate::instruction::CommandLine;
 /// an error.
 pub(super) type Environment = IndexMap<String, Option<String>>;
 
+/// What a string takes up in a collection, besides its text.
+const ENTRY_BYTES: usize = 64;
+
 /// The base of a stage.
 pub(super) struct Base {
     pub(super) state: StageState,
@@ -44,6 +47,21 @@ impl StageState {
         self.env.insert(name.to_owned(), Some(value.to_owned()));
     }
 
+    /// Returns roughly how much of this state an instruction copies into its step.
+    pub(super) fn copied_bytes(&self) -> usize {
+        let config = &self.image.config;
+        let settings = [&config.working_dir, &config.user].into_iter();
+        variable_bytes(&self.env) + text_bytes(settings.chain(&config.shell))
+    }
+
+    /// Returns roughly how much memory this state takes up.
+    pub(super) fn total_bytes(&self) -> usize {
+        let documents = std::iter::once(&self.image).chain(self.base.iter().map(|it| &it.document));
+        let documents = documents.flat_map(serde_json::to_string);
+        let history = self.history.iter().map(|entry| &entry.created_by);
+        self.copied_bytes() + text_bytes(documents) + text_bytes(history)
+    }
+
     pub(super) fn shell(&self) -> Vec<String> {
         match self.image.config.shell.as_slice() {
             [] => vec!["/bin/sh".to_owned(), "-c".to_owned()],
@@ -70,4 +88,14 @@ impl StageState {
 pub(super) fn environment(image: &ImageDocument) -> Environment {
     let all = image.config.env().into_iter();
     all.map(|(name, value)| (name, Some(value))).collect()
+}
+
+pub(super) fn variable_bytes(env: &Environment) -> usize {
+    text_bytes(env.keys().chain(env.values().flatten()))
+}
+
+/// Returns roughly how much memory a collection of strings takes up.
+pub(super) fn text_bytes(texts: impl IntoIterator<Item = impl AsRef<str>>) -> usize {
+    let texts = texts.into_iter();
+    texts.map(|text| ENTRY_BYTES + text.as_ref().len()).sum()
 }

@@ -31,7 +31,7 @@ fn ignore_file() -> impl Strategy<Value = String> {
 
 fn expand(text: &str) -> Result<String, String> {
     let lookup = |name: &str| (name == "v").then(|| "value".to_owned());
-    Variables::new('\\', &lookup).expand(text, Quotes::Removed)
+    Variables::new('\\', &lookup, &crate::budget::Budget::default()).expand(text, Quotes::Removed)
 }
 
 /// Returns the parts of the cache keys that the Dockerfile determines.
