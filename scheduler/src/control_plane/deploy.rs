@@ -8,6 +8,7 @@ mod images;
 pub(super) mod migrations;
 pub(super) mod mode;
 pub(super) mod rollback;
+mod size;
 pub(crate) mod steps;
 pub(super) mod storage;
 mod takeover;
@@ -79,6 +80,8 @@ pub(super) fn deploy_because(
     steps::keep_deployed(&before, &mut stack, options);
     let selected = select(&stack, options)?;
     scale(&mut stack, options)?;
+    let specs = selected.iter().filter_map(|name| stack.services.get(name));
+    size::check(&before, &stack.name, specs)?;
     autoscale::keep_replicas(&before, &mut stack, &selected, options)?;
     bind_ports(&before, &mut stack);
     if options.recreate != Recreate::Never {
@@ -753,6 +756,7 @@ fn has_nothing_to_keep(state: &State, service: &Service) -> bool {
 pub(super) fn check_scale(state: &State, service: &Service) -> Result<(), CommandError> {
     check_container_name_replicas(&service.spec)?;
     let stack = service.stack.as_deref().unwrap_or_default();
+    size::check(state, stack, std::iter::once(&*service.spec))?;
     check::check_generated_names(state, stack, &service.spec)?;
     check::ports_are_free(state, service)?;
     if let Some(old) = state.service(&service.id) {

@@ -179,6 +179,14 @@ pub enum CommandError {
         name: String,
         replicas: u32,
     },
+    #[error("stack `{stack}` would have {containers} containers, and the limit is {limit}")]
+    TooManyContainers {
+        stack: String,
+        containers: u64,
+        limit: u64,
+        /// The service with the most containers.
+        largest: String,
+    },
     #[error("service `{service}` cannot be scaled")]
     FixedScale { service: String },
     #[error("service `{service}`: {reason}")]
@@ -443,6 +451,9 @@ impl CommandError {
             }
             Self::RotationNeedsManager { node } => Some(format!(
                 "Start it, or run `wharfie node demote {node}` first."
+            )),
+            Self::TooManyContainers { largest, .. } => Some(format!(
+                "Reduce the replicas of service `{largest}`, or the `max` of its `autoscale`."
             )),
             Self::FixedNameReplicas { .. } => {
                 Some("Remove `container_name`, or use one replica.".into())

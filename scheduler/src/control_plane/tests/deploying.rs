@@ -1335,3 +1335,29 @@ fn dependents_restart_only_when_the_new_dependency_is_good() {
         );
     }
 }
+
+#[test]
+fn a_stack_cannot_have_more_containers_than_the_managers_can_record() {
+    let mut world = World::new();
+    world.up("web v1\ndb v1").unwrap();
+    let scaled = DeployOptions {
+        scale: [("web".to_owned(), u32::MAX)].into(),
+        ..DeployOptions::default()
+    };
+    let results = [
+        world.up("web v1 x4000000000"),
+        world.up("web v1 x6000\nworker v1 x6000"),
+        world.up("web v1 job 4000000000/1"),
+        world.up_with("web v1", scaled),
+        world.command(Command::ScaleServices {
+            stack: "shop".into(),
+            services: vec!["web".into()],
+            replicas: 10_000,
+            by: String::new(),
+        }),
+    ];
+    for result in results {
+        let error = result.unwrap_err();
+        assert!(error.to_string().ends_with("the limit is 10000"), "{error}");
+    }
+}
