@@ -68,6 +68,9 @@ pub(crate) struct Global {
         hide_env = true
     )]
     pub(crate) ansi: Ansi,
+    /// Ignore the context that a Compose file names; used by Git sources, which have none
+    #[arg(long, hide = true)]
+    pub(crate) ignore_file_context: bool,
     /// Same as `--ansi never`
     #[arg(long, hide = true)]
     pub(crate) no_ansi: bool,

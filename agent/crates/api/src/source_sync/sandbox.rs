@@ -201,7 +201,7 @@ impl Sandbox {
             .arg(format!("--host=tcp://{api}"))
             .arg(format!("--project-name={}", source.name))
             .args(files)
-            .args(["--ansi=never", "--progress=plain"])
+            .args(["--ansi=never", "--progress=plain", "--ignore-file-context"])
             .args(["up", "--detach", "--build", "--wait", "--remove-orphans"])
             .env_clear()
             .envs(variables)

@@ -126,7 +126,7 @@ impl Context {
 
     /// Records the context that a loaded project names.
     pub(super) fn follow_file(&self, named: Option<&FileContext>) -> Result<(), CliError> {
-        let Some(named) = named else {
+        let Some(named) = named.filter(|_| !self.global.ignore_file_context) else {
             return Ok(());
         };
         let is_same = self.file_context.get_or_init(|| named.clone()) == named;
