@@ -10,6 +10,7 @@ use crate::support::{Host, Ran, binary, eventually, root};
 const SECRET: &str = "0123456789abcdef0123";
 
 const STACK: &str = "
+x-wharfie: {context: of-a-developer}
 services:
   web:
     build: .
@@ -255,9 +256,8 @@ fn submodules_come_only_from_the_server_of_the_repository() {
     host.wharfie("-p app down").succeeds();
 }
 
-#[test]
-fn a_new_leader_finishes_the_commit_of_the_old_one() {
-    let mut cluster = Cluster::of(3, 0);
+/// Returns a host with the address 10.78.0.2, which outlives the nodes of the cluster.
+fn server_beside(cluster: &Cluster) -> Host {
     let server = Host::bare();
     cluster
         .switch()
@@ -269,6 +269,13 @@ fn a_new_leader_finishes_the_commit_of_the_old_one() {
     server
         .shell("ip route add default via 10.78.0.1")
         .succeeds();
+    server
+}
+
+#[test]
+fn a_new_leader_finishes_the_commit_of_the_old_one() {
+    let mut cluster = Cluster::of(3, 0);
+    let server = server_beside(&cluster);
     let origin = Origin::on(&server);
     origin.push_version("one");
     let slow = "FROM busybox:1.35\nRUN sleep 3\nCOPY index.html /www/\n";
@@ -291,6 +298,31 @@ fn a_new_leader_finishes_the_commit_of_the_old_one() {
     eventually_says(host, "-p app rollout history", &polled);
     host.wharfie("source rm app").succeeds();
     cluster.start(leader);
+}
+
+#[test]
+fn a_commit_fails_if_the_leader_keeps_crashing() {
+    let mut cluster = Cluster::of(1, 0);
+    let server = server_beside(&cluster);
+    let origin = Origin::on(&server);
+    origin.push_version("one");
+    origin.push(&[("Dockerfile", "FROM busybox:1.35\nRUN sleep 600\n")]);
+    let add = "source add -d app git://10.78.0.2/app.git --allow image=busybox --interval 1s";
+    cluster.host(0).wharfie(add).succeeds();
+    for attempt in 1..=3 {
+        eventually("the commit is tried", || {
+            let log = cluster.host(0).agent_log();
+            let attempts = log.matches("deploying a commit").count();
+            (attempts == attempt).then_some(()).ok_or(log)
+        });
+        cluster.kill(0);
+        cluster.start(0);
+    }
+    let host = cluster.host(0);
+    eventually_says(host, "source ls", "the leader stopped 3 times");
+    let fixed = origin.push_version("two");
+    eventually_says(host, "source ls", &format!("{fixed}   deployed"));
+    host.wharfie("source rm app").succeeds();
 }
 
 #[test]

@@ -19,6 +19,8 @@ use crate::state::{Change, Draft, State};
 
 /// The object kind used in error messages.
 const KIND: &str = "source";
+/// After this many, a commit has failed. It may be what stops the leaders.
+const MAX_INTERRUPTIONS: u32 = 3;
 
 /// A command about one source.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -60,6 +62,8 @@ pub enum SyncReport {
     Started {
         commit: String,
     },
+    /// The commit that is recorded as running was left unfinished, as by a former leader.
+    Interrupted,
     Finished {
         request: u64,
         commit: String,
@@ -202,10 +206,29 @@ fn record(draft: &Draft<'_>, source: &mut Source, report: SyncReport) -> Result<
         }
         SyncReport::Started { commit } => {
             status.fetch_error = None;
+            let resumed = status.running.take().filter(|it| it.commit == commit);
             status.running = Some(RunningSync {
                 commit,
                 is_rolling_out: false,
+                interruptions: resumed.map_or(0, |it| it.interruptions),
             });
+        }
+        SyncReport::Interrupted => {
+            let Some(running) = &mut status.running else {
+                return Ok(());
+            };
+            running.interruptions += 1;
+            if running.interruptions >= MAX_INTERRUPTIONS {
+                let failed = SyncReport::Finished {
+                    request: status.requested,
+                    commit: running.commit.clone(),
+                    error: Some(format!(
+                        "the leader stopped {MAX_INTERRUPTIONS} times while it was deploying this commit"
+                    )),
+                    log: String::new(),
+                };
+                return record(draft, source, failed);
+            }
         }
         SyncReport::Finished {
             request,
@@ -235,6 +258,9 @@ fn record(draft: &Draft<'_>, source: &mut Source, report: SyncReport) -> Result<
 fn forced(mut status: SourceStatus) -> SourceStatus {
     status.requested += 1;
     status.forced = status.requested;
+    if let Some(running) = &mut status.running {
+        running.interruptions = 0;
+    }
     status
 }
 

@@ -101,6 +101,9 @@ pub struct RunningSync {
     pub commit: String,
     /// Whether the images are built and the rollout has begun.
     pub is_rolling_out: bool,
+    /// How often a leader has stopped before it finished this commit.
+    #[serde(default)]
+    pub interruptions: u32,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

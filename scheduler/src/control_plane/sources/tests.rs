@@ -82,6 +82,19 @@ fn a_failed_commit_is_tried_again_only_on_request() {
 }
 
 #[test]
+fn a_commit_that_stops_every_leader_fails() {
+    let mut world = with_source();
+    for _ in 0..MAX_INTERRUPTIONS {
+        assert!(source(&world).status.wants("a"));
+        start(&mut world, "a");
+        report(&mut world, SyncReport::Interrupted).unwrap();
+    }
+    let status = source(&world).status.clone();
+    assert_eq!([status.wants("a"), status.wants("b")], [false, true]);
+    assert!(status.last.unwrap().error.unwrap().contains("3 times"));
+}
+
+#[test]
 fn a_commit_that_was_overtaken_is_not_deployed() {
     let mut world = with_source();
     start(&mut world, "a");

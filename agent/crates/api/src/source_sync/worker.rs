@@ -57,6 +57,7 @@ impl Worker {
     /// Runs until it is canceled.
     pub(super) async fn run(self) {
         let interval = self.source.spec.interval();
+        self.report_interruption().await;
         loop {
             let Some(status) = self.status() else {
                 // A paused source has finished its sync. This task is about to be canceled, unless another request comes first.
@@ -76,6 +77,16 @@ impl Worker {
                 },
             };
             self.next_check(status.requested, pause).await;
+        }
+    }
+
+    /// Counts a commit that was left unfinished, before it gets the chance to stop this leader too.
+    async fn report_interruption(&self) {
+        let running = || self.status()?.running.map(|it| it.interruptions);
+        // A report that fails may still have been committed.
+        let Some(found) = running() else { return };
+        while running() == Some(found) && self.report(SyncReport::Interrupted).await.is_err() {
+            sleep(REPORT_RETRY).await;
         }
     }
 
