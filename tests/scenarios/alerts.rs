@@ -140,8 +140,8 @@ fn a_full_disk_a_failed_backup_and_an_expiring_certificate_are_sent() {
     let folder = file.parent().unwrap().display();
     host.shell(&format!(
         "cd {folder} && openssl req -new -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key.pem \
-         -subj /CN=app.example.com -addext subjectAltName=DNS:app.example.com \
-         | openssl x509 -req -copy_extensions copy -key key.pem -days 0 -out cert.pem"
+         -subj /CN=app.example.com -addext subjectAltName=DNS:app.example.com -out request.pem \
+         && openssl x509 -req -in request.pem -copy_extensions copy -key key.pem -days 0 -out cert.pem"
     ))
     .succeeds();
     next_is(&requests, "resolved", "The scheduled backup on");
