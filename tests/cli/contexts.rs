@@ -148,6 +148,8 @@ fn a_file_whose_context_is_unknown_goes_nowhere() {
 #[test]
 fn a_project_name_does_not_bypass_a_context_in_files_that_cannot_be_loaded() {
     let projects = [
+        TestProject::with(&STACK.replace("context", "contxt")),
+        TestProject::with(&STACK.replace("wharfie", "warfie")),
         TestProject::with(STACK).env("COMPOSE_FILE", "compose.yaml:missing.yaml"),
         TestProject::with("include: [base.yaml, missing.yaml]").file("base.yaml", STACK),
         (TestProject::empty().env("COMPOSE_FILE", "app/compose.yaml"))

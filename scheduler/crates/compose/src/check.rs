@@ -404,6 +404,7 @@ impl Checker<'_> {
                 self.check_extension(&entry.node);
             }
             if key.starts_with("x-") {
+                self.check_extension_name(key, entry);
                 return true;
             }
             let Some(attribute) = attributes.iter().find(|attribute| attribute.name == key) else {

@@ -159,16 +159,19 @@ impl Context {
         let Ok(text) = concatenate(&options.files, &files) else {
             return self.require_chosen_target();
         };
-        if !may_name_context(&text) && !text.contains("include") {
+        if !text.contains("x-") && !text.contains("include") {
             return Ok(());
         }
-        if let Ok(project) = wharfie_compose::load(&options, &files) {
-            return self.follow_file(project.context.as_ref());
-        }
-        let mut contents = files.into_contents();
-        if may_name_context(&text)
-            || contents.any(|content| may_name_context(&String::from_utf8_lossy(&content)))
-        {
+        let errors = match wharfie_compose::load(&options, &files) {
+            Ok(project) => return self.follow_file(project.context.as_ref()),
+            Err(failure) => failure.errors,
+        };
+        // The errors name the extension if it is misspelled.
+        let titles = errors.into_iter().map(|error| error.title);
+        let contents = files.into_contents();
+        let contents = contents.map(|content| String::from_utf8_lossy(&content).into_owned());
+        let mut texts = titles.chain(contents).chain([text]);
+        if texts.any(|text| text.contains("x-wharfie")) {
             return self.require_chosen_target();
         }
         Ok(())
@@ -302,8 +305,4 @@ fn concatenate(sources: &[Source], files: &dyn Files) -> io::Result<String> {
         }
     }
     Ok(all)
-}
-
-fn may_name_context(text: &str) -> bool {
-    text.contains("x-wharfie") && text.contains("context")
 }

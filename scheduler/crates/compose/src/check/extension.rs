@@ -3,7 +3,7 @@
 use wharfie_syntax::suggest::nearest;
 
 use crate::checker::{Checker, PathSegment};
-use crate::document::Node;
+use crate::document::{Entry, Node};
 use crate::lint::Allowances;
 use crate::schema::Attribute;
 use crate::schema::extension::{COMMON, PLACES, SERVICE, Step, declared, names};
@@ -32,6 +32,18 @@ impl Checker<'_> {
                 let title = "`allow` must be the name of a rule, or a list of names";
                 self.problems.error(allow.span, title);
             }
+        }
+    }
+
+    /// Rejects a misspelled `x-wharfie`, which would be ignored like any other extension. A longer name, such as
+    /// `x-wharfie-base`, is the user's own.
+    pub(super) fn check_extension_name(&mut self, key: &str, entry: &Entry) {
+        let (own, prefix) = (Allowances::KEY, "x-".len());
+        let is_similar = || nearest(&key[prefix..], std::iter::once(&own[prefix..])).is_some();
+        let has_setting = |(name, _)| names(self.extension_settings()).contains(&name);
+        if !key.starts_with(own) && is_similar() && entry.node.entries().any(has_setting) {
+            let title = format!("`{key}` has settings of `{own}`, which would have no effect");
+            self.problems.error(entry.key, title).suggest(own);
         }
     }
 

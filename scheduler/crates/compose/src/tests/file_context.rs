@@ -29,3 +29,14 @@ fn the_context_of_a_fetched_file_is_marked() {
         Some(("prod", false)),
     );
 }
+
+#[test]
+fn a_misspelled_extension_is_an_error_if_it_has_settings() {
+    let loads = |text: &str| Case::new(&format!("=== compose.yaml\n{text}\n")).load().is_ok();
+    assert!(!loads("x-warfie: {context: prod}"));
+    assert!(!loads("x-Wharfie: {context: prod}"));
+    assert!(!loads("services: {a: {image: b, x-wharfi: {ingress: [a.example.com]}}}"));
+    assert!(loads("x-warfie: {own: 1}"));
+    assert!(loads("x-wharfie2: {context: prod}"));
+    assert!(loads("x-build: {context: .}"));
+}
