@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use wharfie_model::deployment::Deployment;
+use wharfie_model::deployment::{Deployment, DeploymentOutcome};
 use wharfie_model::source::{
     Baseline, FinishedSync, PAUSED_DURING_ROLLOUT, RunningSync, Source, SourceSecrets, SourceSpec,
     SourceStatus,
@@ -94,6 +94,17 @@ pub fn drift(state: &State, source: &Source) -> Option<String> {
             Some(_) => Some(format!("service {name} was stopped")),
         }
     })
+}
+
+/// Returns the last commit that was deployed successfully, even if no sync has waited for its rollout to complete.
+pub fn deployed_commit(state: &State, source: &Source) -> Option<String> {
+    let status = &source.status;
+    let is_complete = history::deployments(state, &source.name).any(|deployment| {
+        status.baseline == Some(baseline_of(deployment))
+            && history::outcome(state, deployment) == DeploymentOutcome::Completed
+    });
+    let completed = status.unconfirmed.as_ref().filter(|_| is_complete);
+    completed.or(status.deployed.as_ref()).cloned()
 }
 
 /// Returns the source with its polls, webhooks and unfinished work stopped.
@@ -187,6 +198,8 @@ pub(super) fn record_deployment(
     let running = source.status.running.as_mut();
     let running = running.filter(|running| running.commit == commit);
     running.ok_or_else(|| overtaken(name))?.is_rolling_out = true;
+    source.status.deployed = deployed_commit(draft.state(), &source);
+    source.status.unconfirmed = Some(commit.to_owned());
     let newest = history::deployments(draft.state(), name).last();
     source.status.baseline = newest.map(|it| baseline_of(it));
     draft.push(Change::SetSource(Arc::new(source)));
@@ -240,6 +253,7 @@ fn record(draft: &Draft<'_>, source: &mut Source, report: SyncReport) -> Result<
                 return Err(overtaken(&source.name));
             }
             status.answered = status.answered.max(request);
+            status.unconfirmed.take_if(|it| *it == commit);
             if error.is_none() {
                 status.deployed = Some(commit.clone());
             }

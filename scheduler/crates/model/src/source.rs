@@ -91,6 +91,8 @@ pub struct SourceStatus {
     pub last: Option<FinishedSync>,
     /// The last commit that was deployed successfully.
     pub deployed: Option<String>,
+    /// The commit of the baseline, until a sync reports its result. None does if a push or a pause comes first.
+    pub unconfirmed: Option<String>,
     /// The stack's newest deployment just after the source last deployed. Drift is measured from it.
     pub baseline: Option<Baseline>,
 }

@@ -95,6 +95,24 @@ fn a_commit_that_stops_every_leader_fails() {
 }
 
 #[test]
+fn a_commit_counts_as_deployed_even_if_the_next_one_does_not_wait_for_it() {
+    let mut world = with_source();
+    let deployed = |world: &World| deployed_commit(world.plane.state(), &source(world)).unwrap();
+    sync(&mut world, "a", "web v1");
+    start(&mut world, "b");
+    up(&mut world, "b", "web v2").unwrap();
+    start(&mut world, "c");
+    finish(&mut world, "c", Some("the build has failed")).unwrap();
+    world.finish_update();
+    assert_eq!(deployed(&world), "b");
+
+    start(&mut world, "d");
+    up(&mut world, "d", "web v3").unwrap();
+    finish(&mut world, "d", Some("unhealthy")).unwrap();
+    assert_eq!(deployed(&world), "b");
+}
+
+#[test]
 fn a_commit_that_was_overtaken_is_not_deployed() {
     let mut world = with_source();
     start(&mut world, "a");

@@ -16,7 +16,7 @@ use scheduler::control_plane::command::Command;
 use scheduler::control_plane::sources::{self, SourceCommand};
 use scheduler::state::State;
 use wharfie_api_types::x::source::{NewSource, SourceView};
-use wharfie_model::source::Source;
+use wharfie_model::source::{Source, SourceStatus};
 use wharfie_sys::body;
 use wharfie_sys::error_chain::ErrorChain;
 
@@ -150,7 +150,10 @@ fn view(state: &State, source: &Source) -> SourceView {
         is_paused: source.is_paused,
         has_webhook: source.secrets.webhook.is_some(),
         known_hosts: source.secrets.known_hosts.clone(),
-        status: source.status.clone(),
+        status: SourceStatus {
+            deployed: sources::deployed_commit(state, source),
+            ..source.status.clone()
+        },
         drift: sources::drift(state, source),
     }
 }
