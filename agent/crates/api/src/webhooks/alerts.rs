@@ -19,6 +19,7 @@ use tracing::{debug, info, warn};
 use wharfie_compose::settings::AlertFormat;
 use wharfie_model::alert::{SentAlert, SentAlerts};
 use wharfie_model::node::Role;
+use wharfie_model::time::Timestamp;
 use wharfie_sys::certificate::validity;
 use wharfie_sys::clock::wall_time;
 use wharfie_sys::error_chain::ErrorChain;
@@ -71,7 +72,7 @@ struct AlertSender<'a> {
     format: AlertFormat,
     delay: Duration,
     tracker: Tracker,
-    leaderless_since: Option<Instant>,
+    leaderless_since: Option<(Instant, Timestamp)>,
     /// Accepted messages that are not in the state yet, by key. `None` is a resolution.
     unrecorded: BTreeMap<String, Option<SentAlert>>,
     backoff: Duration,
@@ -124,15 +125,16 @@ impl AlertSender<'_> {
     /// Returns the only message of a manager without a leader, whose state proves nothing else. Once
     /// it is recorded, the regular sender finds that the problem is over.
     fn lost_quorum(&mut self) -> Option<Notification> {
-        let since = *self.leaderless_since.get_or_insert_with(Instant::now);
+        let now = (Instant::now(), wall_time());
+        let (began, since) = *self.leaderless_since.get_or_insert(now);
         let state = self.context.state();
         let alert = alerts::no_quorum(state.nodes.get(&self.context.node)?);
-        let is_due = since.elapsed() >= self.delay.max(MIN_QUORUM_DELAY)
+        let is_due = began.elapsed() >= self.delay.max(MIN_QUORUM_DELAY)
             && !self.sent(&state).contains_key(&alert.key);
-        is_due.then(|| Notification {
+        is_due.then_some(Notification {
             status: Status::Firing,
             alert,
-            since: wall_time(),
+            since,
         })
     }
 
