@@ -181,7 +181,7 @@ impl Refusal {
         let grants = self.violations.iter().filter_map(|it| it.grant.as_ref());
         let flags: BTreeSet<String> = grants.map(|grant| format!("--allow {grant}")).collect();
         if flags.is_empty() {
-            return "Remove it, or ask an administrator to run the command.".to_owned();
+            return "No grant allows this. Do without it, or ask an administrator to run the command.".to_owned();
         }
         let flags = Vec::from_iter(flags).join(" ");
         format!("Remove it, or ask an administrator for `{flags}`.")

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use http::StatusCode;
 use regex::Regex;
 use serde_json::Value;
 
@@ -35,7 +36,7 @@ impl Filters {
             .get("filters")
             .map_or(Ok(Self::default()), Self::parse)?;
         match filters.0.keys().find(|key| !known.contains(&key.as_str())) {
-            Some(key) => Err(EngineError::BadRequest(format!("invalid filter '{key}'"))),
+            Some(key) => Err(invalid_filter(key, known)),
             None => Ok(filters),
         }
     }
@@ -82,7 +83,11 @@ impl Filters {
     ///
     /// Returns [`EngineError::BadRequest`] for a value that is not in `allowed`.
     pub(crate) fn check_values(&self, key: &str, allowed: &[&str]) -> Result<(), EngineError> {
-        self.check(key, |value| allowed.contains(&value))
+        let mut values = self.values(key).iter();
+        match values.find(|value| !allowed.contains(&value.as_str())) {
+            Some(value) => Err(invalid_filter(&format!("{key}={value}"), allowed)),
+            None => Ok(()),
+        }
     }
 
     /// Like [`Self::check_values`], for any kind of value.
@@ -137,6 +142,15 @@ pub(crate) struct NamePatterns(Vec<Regex>);
 impl NamePatterns {
     pub(crate) fn matches(&self, name: &str) -> bool {
         self.0.is_empty() || self.0.iter().any(|pattern| pattern.is_match(name))
+    }
+}
+
+/// Returns Docker's error for a filter. wharfie's own client also gets the choices.
+fn invalid_filter(filter: &str, choices: &[&str]) -> EngineError {
+    EngineError::Hinted {
+        status: StatusCode::BAD_REQUEST,
+        message: format!("invalid filter '{filter}'"),
+        hint: (!choices.is_empty()).then(|| format!("Use one of: {}.", choices.join(", "))),
     }
 }
 

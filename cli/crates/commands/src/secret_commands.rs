@@ -57,7 +57,9 @@ impl SecretCommands {
 enum SecretCommandError {
     #[error("{POLICY_VARIABLE} has an invalid value")]
     InvalidPolicy,
-    #[error("its command is not allowed to run, because {POLICY_VARIABLE} is `never`")]
+    #[error(
+        "its command is not allowed to run, because {POLICY_VARIABLE} is `never`, as it always is for a Git source"
+    )]
     Forbidden,
     #[error(
         "its command would run on this machine for a remote project, and you have not allowed that"

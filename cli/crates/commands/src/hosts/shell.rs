@@ -103,6 +103,7 @@ impl Shell {
         let stderr = String::from_utf8_lossy(&output.stderr);
         let stderr = stderr.trim().trim_start_matches("error: ");
         Err(match output.status.code() {
+            Some(SSH_FAILED) if stderr.is_empty() => CliError::new("the ssh connection was lost"),
             Some(SSH_FAILED) => CliError::new(format!("ssh failed: {stderr}")).hint(format!(
                 "Check that `ssh ssh://{} true` works.",
                 self.address
