@@ -92,3 +92,15 @@ fn only_commands_that_use_the_files_warn_about_them() {
     let output = project.run("config -q");
     assert_eq!(output.matches("is not set").count(), 1, "{output}");
 }
+
+/// Docker Compose 5.5.1 has the same message and exit code.
+#[test]
+fn up_fails_if_all_services_are_in_inactive_profiles() {
+    let project = TestProject::with("services: {web: {image: nginx, profiles: [prod]}}");
+    let transcript = project.run("up -d");
+    assert!(
+        transcript.contains("error: no service selected"),
+        "{transcript}"
+    );
+    assert!(transcript.ends_with("--- exit 1\n"), "{transcript}");
+}

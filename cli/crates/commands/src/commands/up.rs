@@ -443,8 +443,13 @@ impl Args {
         })
     }
 
-    /// Checks the services that are named in options.
+    /// Checks that there is a service to start, and the services that are named in options.
     fn check_service_names(&self, stack: &Stack) -> Result<(), CliError> {
+        if stack.services.is_empty() && !self.no_start {
+            let hint =
+                "If all services have profiles, enable one with --profile or COMPOSE_PROFILES.";
+            return Err(CliError::new("no service selected").hint(hint));
+        }
         let unknown = self
             .scale
             .iter()
