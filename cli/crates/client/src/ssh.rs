@@ -10,6 +10,7 @@
 
 mod session;
 
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::path::PathBuf;
 
 use tokio::process::Command;
@@ -23,7 +24,7 @@ const OPTIONS: [&str; 3] = [
     "ServerAliveCountMax=3",
 ];
 
-/// The address of a Unix socket holds 104 bytes on macOS. `/wharfie-NN-`, the 40 digits of `%C` and
+/// The address of a Unix socket holds 104 bytes on macOS. `/w-NN-TTTTTT`, the 40 digits of `%C` and
 /// ssh's temporary suffix take 69 of them, and the terminator one.
 const MAX_CONTROL_DIRECTORY_LEN: usize = 34;
 
@@ -74,9 +75,11 @@ impl SshAddress {
             command.args(["-o", option]);
         }
         if let Some(directory) = control_directory() {
+            // `%C` is the same for two aliases of one account, although their keys may have different rights.
+            let tag = BuildHasherDefault::<DefaultHasher>::new().hash_one(&self.destination) >> 40;
             command
                 .args(["-o", "ControlMaster=auto", "-o", "ControlPersist=60", "-o"])
-                .arg(format!("ControlPath={directory}/wharfie-{login}-%C"));
+                .arg(format!("ControlPath={directory}/w-{login}-{tag:06x}%C"));
         }
         if let Some(port) = self.port {
             command.arg("-p").arg(port.to_string());
