@@ -85,6 +85,27 @@ fn three_commands_lead_from_empty_servers_to_an_answering_domain() {
 }
 
 #[test]
+fn a_second_checkout_does_not_start_without_the_data_on_the_only_server() {
+    let servers = Servers::new(1);
+    servers
+        .run("wharfie cluster init root@10.77.0.1")
+        .succeeds();
+    let stack = STACK.replace("deploy: {replicas: 3}", "volumes: [./data:/data]");
+    servers.laptop().project("app", &stack);
+    let first = "cp /bin/busybox . && wharfie up -d && wharfie exec web /busybox touch /data/row";
+    servers.run(&format!("{first} && wharfie up -d")).succeeds();
+    let second =
+        "mkdir -p ../second/app && cp busybox compose.yaml ../second/app && cd ../second/app";
+    servers
+        .run(&format!("{second} && wharfie up -d"))
+        .fails_with(1)
+        .says("/app/data` on node node0");
+    servers
+        .run("wharfie exec web /busybox ls /data/row")
+        .succeeds();
+}
+
+#[test]
 fn a_failure_leaves_the_server_as_it_was_and_says_what_to_do() {
     let servers = Servers::new(2);
     let empty = servers.traces(1);

@@ -87,6 +87,7 @@ impl World {
         let responsive = (0..self.hosts.len()).filter(|other| self.can_call(host, *other));
         options.host_paths = Some(Survey {
             origin: node(host),
+            is_remote: false,
             found: (responsive.map(|other| (node(other), listing(other)))).collect(),
             paths,
         });

@@ -23,3 +23,6 @@ pub const CONFIRM_END_HEADER: &str = "wharfie-confirm-end";
 /// The line that a node puts into a log stream in place of lines that were rotated away unread.
 pub const LOG_GAP_NOTICE: &str = "wharfie: some output is missing here, because the log was rotated \
     faster than it was read. Raise the logging options max-size and max-file, or use `wharfie run`.";
+
+/// Set by a client that is on another machine than the node, and so cannot see the node's files.
+pub const REMOTE_HEADER: &str = "wharfie-remote";

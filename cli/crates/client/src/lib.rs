@@ -48,7 +48,7 @@ use tokio::net::{TcpStream, UnixStream};
 use wharfie_api_types::docker::ErrorResponse;
 use wharfie_api_types::header::CONFIRM_END_HEADER;
 use wharfie_api_types::header::OWN_USER_AGENT;
-use wharfie_api_types::header::{SCOPE_HEADER, STALE_HEADER};
+use wharfie_api_types::header::{REMOTE_HEADER, SCOPE_HEADER, STALE_HEADER};
 use wharfie_output as output;
 use wharfie_sys::error_chain::ErrorChain;
 use wharfie_sys::tls_files::ClientProof;
@@ -578,6 +578,10 @@ impl Client {
                 request.method(),
                 request.uri().path()
             ));
+        }
+        if !matches!(self.endpoint, Endpoint::Unix(_)) {
+            let yes = HeaderValue::from_static("1");
+            request.headers_mut().insert(REMOTE_HEADER, yes);
         }
         if let Some(token) = token() {
             request.headers_mut().insert(AUTHORIZATION, token);

@@ -41,6 +41,9 @@ pub type Listing = BTreeMap<String, Contents>;
 pub struct Survey {
     /// The node that runs the deployment.
     pub origin: NodeId,
+    /// Whether the user is on another machine than that node, and so cannot see its files.
+    #[serde(default)]
+    pub is_remote: bool,
     /// The paths that the nodes were asked about: see [`paths_of`].
     pub paths: BTreeSet<String>,
     /// Nodes that did not respond are absent.
@@ -79,6 +82,11 @@ impl Survey {
     pub fn holders(&self, path: &str) -> BTreeSet<NodeId> {
         let holders = self.found.keys().filter(|node| self.has_files(node, path));
         holders.cloned().collect()
+    }
+
+    /// Returns whether the user runs the command on this node.
+    pub fn is_users_host(&self, node: &NodeId) -> bool {
+        !self.is_remote && *node == self.origin
     }
 
     /// Returns whether the node has responded that it has files at the path.
@@ -242,8 +250,8 @@ pub(crate) fn record(
     Ok(())
 }
 
-/// Checks a path. The user can see the files on the deploying host, and may reset them as with
-/// Docker Compose. That is not true of other nodes.
+/// Checks a path. Users can see the files on their own host, and may reset them as with Docker
+/// Compose. That is not true of other nodes.
 fn check(
     state: &State,
     stack: &Stack,
@@ -252,7 +260,10 @@ fn check(
     survey: &Survey,
 ) -> Result<(), HostPathError> {
     let other_node = |home: &NodeId| {
-        let node = state.nodes.get(home).filter(|_| *home != survey.origin)?;
+        let node = state
+            .nodes
+            .get(home)
+            .filter(|_| !survey.is_users_host(home))?;
         Some(node.name().to_owned())
     };
     let (own, path_name) = (own_record(state, &stack.name, path), path.to_owned());
@@ -303,7 +314,7 @@ fn locate(
         Some(Location::Node(home)) if is_stateful => {
             // An empty directory may be the mount point of a disk that will come back.
             let has_no_rival = || {
-                home != origin
+                !survey.is_users_host(home)
                     && holders.is_empty()
                     && !survey.is_missing(home, path)
                     && meets_constraints(state, stack, path, home)
@@ -317,7 +328,7 @@ fn locate(
         // Read-only mounts still need what was written on another node. Files of the deploying host can be copied instead.
         Some(Location::Node(home)) => {
             let is_only_source = || holders.len() == 1 && !is_copied(stack, path);
-            survey.may_have_files(home, path) && (home != origin || is_only_source())
+            survey.may_have_files(home, path) && (!survey.is_users_host(home) || is_only_source())
         }
         Some(Location::Lost(_)) => is_stateful || holders.is_empty(),
         Some(Location::AnyOf(_)) | None => false,

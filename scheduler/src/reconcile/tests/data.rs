@@ -76,6 +76,7 @@ fn deploy(
     let responsive = (fleet.state.nodes.values()).filter(|node| node.status != NodeStatus::Down);
     let survey = Survey {
         origin: NodeId::new("n1"),
+        is_remote: false,
         paths: paths_of(&fleet.state, &stack),
         found: responsive.map(|node| of(&node.id)).collect(),
     };

@@ -99,7 +99,8 @@ impl Prepared {
             );
             admitted_pins = Box::pin(admitted).await?;
         }
-        let prepared = Self::new(context, stack, options, logins).await?;
+        let is_remote = host_paths::is_from_afar(request);
+        let prepared = Self::new(context, stack, options, logins, is_remote).await?;
         Ok(Self {
             pins,
             scope,
@@ -115,13 +116,14 @@ impl Prepared {
         mut stack: Stack,
         options: DeployOptions,
         logins: BTreeMap<String, Secret>,
+        is_remote: bool,
     ) -> Result<Self, EngineError> {
         wait_for_restored_workers(context).await?;
         let state = context.state();
         let selected = options.dependencies.select(&stack, &options.services);
         crate::volume_plugins::resolve_scopes(context, &mut stack).await?;
         linked_paths::check(&state, &stack, &selected).await?;
-        let survey = host_paths::survey(context, &stack).await;
+        let survey = host_paths::survey(context, &stack, is_remote).await;
         host_paths::check_available(&state, &stack, &selected, &survey)?;
         let mut warnings = host_paths::warnings(&state, &stack, &selected, &survey);
         host_paths::drop_needless_copies(&state, &mut stack, &survey);
@@ -451,7 +453,8 @@ pub(crate) async fn deploy_stack(
     options: DeployOptions,
     logins: BTreeMap<String, Secret>,
 ) -> Result<Accepted, EngineError> {
-    let prepared = Prepared::new(context, stack, options, logins).await?;
+    // Docker's clients do not say where they are.
+    let prepared = Prepared::new(context, stack, options, logins, false).await?;
     prepared.deploy(context).await
 }
 

@@ -16,6 +16,7 @@ use scheduler::reconcile::data::survey::{
 use scheduler::reconcile::data::unmet_constraints;
 use scheduler::state::State;
 use tokio::time::timeout;
+use wharfie_api_types::header::REMOTE_HEADER;
 use wharfie_model::container::BindCopy;
 use wharfie_model::content::{BIND_LABEL, ContentSpec};
 use wharfie_model::content_template::is_template;
@@ -27,8 +28,10 @@ use wharfie_model::stack::Stack;
 use wharfie_sys::host_paths::contents;
 use wharfie_sys::tasks;
 
+use crate::caller::USER_HEADER;
 use crate::endpoint::body::Json;
 use crate::error::EngineError;
+use crate::request::ApiRequest;
 use crate::response::ApiResult;
 use crate::typed::JsonRequest;
 use crate::{Context, proxy};
@@ -38,9 +41,21 @@ use crate::{Context, proxy};
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_PARALLEL_CALLS: usize = 64;
 
+/// Returns whether a request comes from another machine than this node.
+pub(super) fn is_from_afar(request: &ApiRequest) -> bool {
+    // The gateway adds the user.
+    [REMOTE_HEADER, USER_HEADER]
+        .iter()
+        .any(|name| request.header(name).is_some())
+}
+
 /// Asks all responsive nodes about the host paths of a stack.
-pub(super) async fn survey(context: &Context, stack: &Stack) -> Survey {
-    survey_of(context, paths_of(&context.state(), stack)).await
+pub(super) async fn survey(context: &Context, stack: &Stack, is_remote: bool) -> Survey {
+    let survey = survey_of(context, paths_of(&context.state(), stack)).await;
+    Survey {
+        is_remote,
+        ..survey
+    }
 }
 
 /// Asks all responsive nodes about these paths.
@@ -62,6 +77,7 @@ pub(super) async fn survey_of(context: &Context, paths: BTreeSet<String>) -> Sur
     let answers: Vec<_> = answers.buffer_unordered(MAX_PARALLEL_CALLS).collect().await;
     Survey {
         origin: context.node.clone(),
+        is_remote: false,
         paths,
         found: answers.into_iter().flatten().collect(),
     }
@@ -247,17 +263,20 @@ fn warning(
         }
         Some(_) | None => {}
     }
-    if !mount.is_writable || is_global || is_template(path) || state.nodes.len() <= 1 {
+    if !mount.is_writable || is_global || is_template(path) {
         return None;
     }
     let mut renamed = of_removed_stacks(state, stack, path).into_iter();
     if let Some((former, home, _)) = renamed.find(|(_, home, directory)| {
-        **home != survey.origin && !holders.contains(*home) && !directory.exists()
+        !survey.is_users_host(home) && !holders.contains(*home) && !directory.exists()
     }) {
         let home = state.nodes.get(home)?.name();
         return Some(format!(
             "{path} is new. If this project was renamed, its data is still in {former} on node {home}: run `wharfie down`, move the files to the new path there, and run `wharfie volume adopt {path} {home}`."
         ));
+    }
+    if state.nodes.len() <= 1 {
+        return None;
     }
     let is_constrained_apart = |other: &&ServiceSpec| {
         let (own, others) = (&service.placement.constraints, &other.placement.constraints);

@@ -47,6 +47,7 @@ pub(super) async fn run(
     name: &str,
 ) -> ApiResult<Json<RunCreated>> {
     let by = user_of(context, &request);
+    let is_remote = host_paths::is_from_afar(&request);
     let mut body: RunRequest = request.json_exact().await?;
     super::durations::check(&(&body.stack.services, &body.stack.volumes, &body.spec))?;
     check_name(&body.stack, name)?;
@@ -74,7 +75,7 @@ pub(super) async fn run(
     // Check first so that a rejection leaves nothing behind. The node is chosen again later,
     // because deploying dependencies may assign new data to a node.
     choose_node(context, &body, &survey)?;
-    let accepted = deploy_dependencies(context, &body, stack, logins, by).await?;
+    let accepted = deploy_dependencies(context, &body, stack, logins, by, is_remote).await?;
     ensure_resources(context, &body).await?;
     wait_for_joined(context, &body, accepted.revision).await;
     let node = choose_node(context, &body, &survey)?;
@@ -244,6 +245,7 @@ async fn deploy_dependencies(
     mut stack: Stack,
     logins: BTreeMap<String, Secret>,
     by: String,
+    is_remote: bool,
 ) -> Result<Accepted, EngineError> {
     let services = dependencies(body);
     if services.is_empty() {
@@ -262,7 +264,7 @@ async fn deploy_dependencies(
         ..DeployOptions::default()
     };
     let file_policies = FilePolicies::replace(&mut stack, body.pull, &body.built);
-    let mut prepared = Prepared::new(context, stack, options, logins).await?;
+    let mut prepared = Prepared::new(context, stack, options, logins, is_remote).await?;
     prepared.file_policies = file_policies;
     prepared.deploy(context).await
 }
