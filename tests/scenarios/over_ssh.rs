@@ -96,13 +96,46 @@ fn a_second_checkout_does_not_start_without_the_data_on_the_only_server() {
     servers.run(&format!("{first} && wharfie up -d")).succeeds();
     let second =
         "mkdir -p ../second/app && cp busybox compose.yaml ../second/app && cd ../second/app";
+    for command in [
+        "up -d",
+        "run --rm web /busybox true",
+        "down && wharfie up -d",
+    ] {
+        let refused = servers.run(&format!("{second} && wharfie {command}"));
+        refused.says("/app/data` on node node0");
+    }
     servers
-        .run(&format!("{second} && wharfie up -d"))
-        .fails_with(1)
-        .says("/app/data` on node node0");
-    servers
-        .run("wharfie exec web /busybox ls /data/row")
+        .run("wharfie up -d && wharfie exec web /busybox ls /data/row")
         .succeeds();
+}
+
+#[test]
+fn files_that_only_the_laptop_has_are_sent_each_time_or_refused() {
+    let servers = Servers::new(1);
+    servers
+        .run("wharfie cluster init root@10.77.0.1")
+        .succeeds();
+    let stack = STACK.replace("deploy: {replicas: 3}", "volumes: [MOUNTS]");
+    servers.laptop().project("app", &stack);
+    let up = |mounts: &str, version: &str| {
+        // No server sees the mounts of this namespace.
+        servers.run(&format!(
+            "mkdir -p ../own/app && unshare --mount sh -ec 'mount -t tmpfs own ../own/app
+            sed \"s|MOUNTS|{mounts}|\" compose.yaml >../own/app/compose.yaml; cd ../own/app
+            cp /bin/busybox .; mkdir src; echo {version} >src/code
+            wharfie up -d; wharfie exec web /busybox cat /src/code'"
+        ))
+    };
+    for version in ["one", "one", "two"] {
+        let deployed = up("./src:/src", version).succeeds();
+        assert!(
+            deployed.stdout.ends_with(&format!("{version}\n")),
+            "{deployed}"
+        );
+    }
+    up("./src:/src:ro, ./src/uploads:/uploads", "three")
+        .fails_with(1)
+        .says("cannot be sent as a copy");
 }
 
 #[test]

@@ -1000,7 +1000,8 @@ fn must_recreate(
     }
     old.spec.force_update < spec.force_update
         || old.spec.container.recreate_spec() != spec.container.recreate_spec()
-        || spec.container.has_changed_copy(&old.spec.container)
+        // Any other service has a copy of a writable path only if no node has files there.
+        || (spec.container).has_changed_copy(&old.spec.container, spec.mode.is_on_each_node())
         || gains_or_loses_copy(state, old, spec, options)
         || old.spec.container_name != spec.container_name
         || old.spec.content_digest != spec.content_digest

@@ -243,9 +243,9 @@ impl ContainerSpec {
         Cow::Owned(changed)
     }
 
-    /// Returns whether the content of a host path that is mounted read-only has changed. Writable
+    /// Returns whether the content of a copied host path has changed. If `may_be_written`, writable
     /// paths are ignored, since they change all the time.
-    pub fn has_changed_copy(&self, before: &Self) -> bool {
+    pub fn has_changed_copy(&self, before: &Self, may_be_written: bool) -> bool {
         let digest = |copy: &BindCopy| match copy {
             BindCopy::Content { digest, .. } => Some(digest.clone()),
             BindCopy::TooLarge => None,
@@ -256,7 +256,8 @@ impl ContainerSpec {
             };
             let old = before.bind_copies.get(path).and_then(digest);
             let new = self.bind_copies.get(path).and_then(digest);
-            mount.read_only && old.zip(new).is_some_and(|(old, new)| old != new)
+            (mount.read_only || !may_be_written)
+                && old.zip(new).is_some_and(|(old, new)| old != new)
         };
         self.mounts.iter().any(has_changed)
     }

@@ -112,14 +112,20 @@ pub fn location<'a>(state: &'a State, stack: &str, path: &str) -> Option<&'a Loc
     Some(&record.location)
 }
 
+/// Returns whether the node of a path still matters after its stack is removed. It does even in a
+/// cluster of one, whose users are often on other machines, where they cannot see the files.
+pub(super) fn outlive_stacks(state: &State) -> bool {
+    state.nodes.len() > 1 || state.cluster.is_some()
+}
+
 /// Drops the records of a removed stack that the next deployment can rediscover.
 pub(crate) fn forget(draft: &mut Draft<'_>, stack: &str) {
-    let is_single_node = draft.state().nodes.len() <= 1;
+    let are_kept = outlive_stacks(draft.state());
     let is_needless = |record: &&Arc<DataRecord>| {
         matches!(&record.data, Data::HostPath { stack: owner, .. } if owner == stack)
             && match record.location {
                 Location::AnyOf(_) => true,
-                Location::Node(_) => is_single_node,
+                Location::Node(_) => !are_kept,
                 Location::Lost(_) => false,
             }
     };
@@ -374,7 +380,9 @@ pub(in crate::reconcile) fn confirm_pending(draft: &mut Draft<'_>) {
                 && !is_elsewhere(state, stack, path, task)
                 && task.created_at >= since
                 && held.is_some_and(|(service, spec)| {
+                    // A container that gets a copy does not create the path.
                     held_by(state, service, spec, task).contains(&record.data)
+                        && !bind_mounts(&spec.container).any(|it| it.has_copy && it.path == *path)
                 })
         };
         users(state, stack, path).iter().any(was_prepared)

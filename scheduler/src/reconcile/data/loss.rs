@@ -166,7 +166,7 @@ pub(in crate::reconcile) fn forget_unneeded(draft: &mut Draft<'_>) {
         }
         // Like `host_paths::forget`, but for a Docker Compose project.
         Data::HostPath { stack, .. } => {
-            state.nodes.len() <= 1
+            !super::host_paths::outlive_stacks(state)
                 && !state.stacks.contains_key(stack)
                 && !(state.services.values()).any(|service| service.stack.as_ref() == Some(stack))
         }

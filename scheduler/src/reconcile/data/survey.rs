@@ -250,6 +250,28 @@ pub(crate) fn record(
     Ok(())
 }
 
+/// Checks the paths of a one-off container of a service.
+///
+/// # Errors
+///
+/// Returns [`HostPathError`] if it would not see the service's data.
+pub fn check_one_off(
+    state: &State,
+    stack: &Stack,
+    spec: &ServiceSpec,
+    survey: &Survey,
+) -> Result<(), HostPathError> {
+    for mount in current_mounts(&stack.name, spec) {
+        match check(state, stack, &mount.path, true, survey) {
+            // `stack` may lack the service that still mounts that path.
+            Err(HostPathError::LeftBehind { former, .. })
+                if Path::new(&former).starts_with(&stack.working_dir) => {}
+            result => result?,
+        }
+    }
+    Ok(())
+}
+
 /// Checks a path. Users can see the files on their own host, and may reset them as with Docker
 /// Compose. That is not true of other nodes.
 fn check(

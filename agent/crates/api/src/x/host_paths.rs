@@ -4,6 +4,7 @@
 //! [`survey`](scheduler::reconcile::data::survey).
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -138,8 +139,8 @@ pub(super) fn warnings(
     warnings
 }
 
-/// Rejects project files that no node has and that are too large to send, because containers would
-/// see an empty directory.
+/// Rejects project files that no node has and that cannot be sent, because containers would see an
+/// empty directory.
 pub(super) fn check_available(
     state: &State,
     stack: &Stack,
@@ -150,6 +151,20 @@ pub(super) fn check_available(
     for (name, service) in services {
         for mount in bind_mounts(&service.container) {
             let path = &mount.path;
+            if let Some(inner) = uncopied_below(stack, &mount)
+                && survey.holders(path).is_empty()
+            {
+                // The node would create both directories, and from then on prefer its own files.
+                return Err(EngineError::Hinted {
+                    status: StatusCode::BAD_REQUEST,
+                    message: format!(
+                        "service {name} mounts {path}, which exists on no node and cannot be sent as a copy, because the mount {inner} inside it is a directory of the node"
+                    ),
+                    hint: Some(format!(
+                        "Use a volume instead of {inner}, or put the other files in an image."
+                    )),
+                });
+            }
             // Containers wait for an unresponsive node that had the files.
             let is_expected = match known_location(state, stack, path, survey) {
                 Some(Location::Node(home)) => survey.may_have_files(home, path),
@@ -176,6 +191,18 @@ pub(super) fn check_available(
         }
     }
     Ok(())
+}
+
+/// Returns the source of a mount that has no copy, and is inside a mount that has one.
+fn uncopied_below(stack: &Stack, outer: &BindMount) -> Option<String> {
+    let mut mounts = (stack.services.values()).flat_map(|service| bind_mounts(&service.container));
+    let inner = mounts.find(|inner| {
+        outer.has_copy
+            && !inner.has_copy
+            && inner.path != outer.path
+            && Path::new(&inner.path).starts_with(&outer.path)
+    });
+    Some(inner?.path)
 }
 
 /// Warns if a new path starts empty while the stack abandons the files at another path.
@@ -221,7 +248,8 @@ pub(super) fn drop_needless_copies(state: &State, stack: &mut Stack, survey: &Su
         let container = Arc::make_mut(&mut service.container);
         container.bind_copies.retain(|path, copy| {
             // Containers that use the path run on a node that has the files.
-            let stays_with_files = state.nodes.len() <= 1 || written.contains(path);
+            let is_only_host = state.nodes.len() <= 1 && !survey.is_remote;
+            let stays_with_files = is_only_host || written.contains(path);
             *copy != BindCopy::TooLarge && (!stays_with_files || survey.holders(path).is_empty())
         });
         needed.extend(container.config_names().cloned());
@@ -259,6 +287,17 @@ fn warning(
         Some(BindCopy::Content { .. }) if is_lacking && mount.is_writable => {
             return Some(format!(
                 "nodes without {path} get a read-only copy. Mount it with `:ro`, or use a volume for data."
+            ));
+        }
+        // A node compares its files with a copy only if no container writes there.
+        Some(BindCopy::Content { .. })
+            if survey.is_remote
+                && (mount.is_writable || uncopied_below(stack, mount).is_some())
+                && let Some(holder) = holders.iter().find_map(|node| state.nodes.get(node)) =>
+        {
+            return Some(format!(
+                "node {} has its own files at {path}, so those on your machine are not used.",
+                holder.name()
             ));
         }
         Some(_) | None => {}

@@ -13,7 +13,7 @@ use scheduler::control_plane::CommandError;
 use scheduler::control_plane::command::{Command, Dependencies, DeployOptions, Reply};
 use scheduler::control_plane::host_binding::bind_ports;
 use scheduler::reconcile::data::host_paths::{BindMount, location, replica_mounts};
-use scheduler::reconcile::data::survey::{Survey, paths_of};
+use scheduler::reconcile::data::survey::{Survey, check_one_off, paths_of};
 use scheduler::reconcile::data::{devices, joined_by_one_off, one_off_node};
 use scheduler::state::State;
 use wharfie_api_types::x::stack::{Accepted, RunCreated, RunRequest};
@@ -71,7 +71,7 @@ pub(super) async fn run(
     }
     let stack = body.stack.clone();
     bind_ports(&context.state(), &mut body.stack);
-    let survey = survey(context, &mut body).await?;
+    let survey = survey(context, &mut body, is_remote).await?;
     // Check first so that a rejection leaves nothing behind. The node is chosen again later,
     // because deploying dependencies may assign new data to a node.
     choose_node(context, &body, &survey)?;
@@ -129,12 +129,21 @@ fn check_shared_services(
 }
 
 /// Asks the nodes about the host paths of the container and of the stack, and keeps only the copies that a node may need.
-async fn survey(context: &Context, body: &mut RunRequest) -> Result<Survey, EngineError> {
+async fn survey(
+    context: &Context,
+    body: &mut RunRequest,
+    is_remote: bool,
+) -> Result<Survey, EngineError> {
     let (state, service) = (context.state(), body.spec.name.clone());
     let mut paths = paths_of(&state, &body.stack);
     let mounts = replica_mounts(&body.stack.name, &body.spec, 1);
     paths.extend(mounts.into_iter().map(|mount| mount.path));
     let survey = host_paths::survey_of(context, paths).await;
+    let survey = Survey {
+        is_remote,
+        ..survey
+    };
+    check_one_off(&state, &body.stack, &body.spec, &survey).map_err(CommandError::from)?;
     let mut selected = Dependencies::Include.select(&body.stack, &dependencies(body));
     selected.retain(|_| !body.spec.depends_on.is_empty());
     selected.insert(service.clone());
@@ -213,7 +222,7 @@ fn drop_copies_of_own_files(
     let copies = &mut Arc::make_mut(&mut body.spec.container).bind_copies;
     copies.retain(|path, _| {
         let is_own =
-            *node == context.node || location(&state, &body.stack.name, path) == Some(&here);
+            survey.is_users_host(node) || location(&state, &body.stack.name, path) == Some(&here);
         !(is_own && survey.has_files(node, path))
     });
 }
