@@ -122,7 +122,7 @@ fn files_that_only_the_laptop_has_are_sent_each_time_or_refused() {
         servers.run(&format!(
             "mkdir -p ../own/app && unshare --mount sh -ec 'mount -t tmpfs own ../own/app
             sed \"s|MOUNTS|{mounts}|\" compose.yaml >../own/app/compose.yaml; cd ../own/app
-            cp /bin/busybox .; mkdir src; echo {version} >src/code
+            cp /bin/busybox .; mkdir src; [ {version} = none ] || echo {version} >src/code
             wharfie up -d; wharfie exec web /busybox cat /src/code'"
         ))
     };
@@ -136,6 +136,11 @@ fn files_that_only_the_laptop_has_are_sent_each_time_or_refused() {
     up("./src:/src:ro, ./src/uploads:/uploads", "three")
         .fails_with(1)
         .says("cannot be sent as a copy");
+    // Without files, the path is a directory of the node, and then stays one.
+    for version in ["none", "none"] {
+        up("./src:/src", version).says("can't open '/src/code'");
+    }
+    up("./src:/src", "four").says("the files on your machine are not used");
 }
 
 #[test]

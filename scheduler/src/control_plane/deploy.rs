@@ -1008,9 +1008,9 @@ fn must_recreate(
         || images::differ(state, old, &spec.container)
 }
 
-/// Returns whether a read-only path has started or stopped being copied while a container runs on a
-/// node that lacks the path. That container has an empty directory, or would get one on its next
-/// start.
+/// Returns whether a path has started or stopped being copied while a container runs on a node that
+/// lacks the path. That container has an empty directory or an old copy. A directory that a
+/// container can write to is never replaced by a copy.
 fn gains_or_loses_copy(
     state: &State,
     old: &Service,
@@ -1019,8 +1019,10 @@ fn gains_or_loses_copy(
 ) -> bool {
     let survey = options.host_paths.as_ref();
     let mounts = bind_mounts(&old.spec.container).zip(bind_mounts(&spec.container));
-    let mut changed =
-        mounts.filter(|(before, now)| !now.is_writable && before.has_copy != now.has_copy);
+    let mut changed = mounts.filter(|(before, now)| {
+        before.has_copy != now.has_copy
+            && (!now.is_writable || before.has_copy && !spec.mode.is_on_each_node())
+    });
     changed.any(|(before, _)| {
         let tasks = state.service_tasks(&old.id);
         let tasks = tasks.filter(|task| task.version == old.version);

@@ -161,7 +161,7 @@ pub(super) fn check_available(
                         "service {name} mounts {path}, which exists on no node and cannot be sent as a copy, because the mount {inner} inside it is a directory of the node"
                     ),
                     hint: Some(format!(
-                        "Use a volume instead of {inner}, or put the other files in an image."
+                        "Put the other files in an image, or use a volume instead of {inner}. A mount point inside a copy must exist on your machine."
                     )),
                 });
             }
@@ -191,6 +191,15 @@ pub(super) fn check_available(
         }
     }
     Ok(())
+}
+
+/// Returns a node that would silently mount its own path instead of the copy from a remote user. A
+/// node compares the two only if no container writes there.
+fn hides_copy<'a>(stack: &Stack, mount: &BindMount, survey: &'a Survey) -> Option<&'a NodeId> {
+    let is_written = mount.is_writable || uncopied_below(stack, mount).is_some();
+    let mut listings = survey.found.iter();
+    let (node, _) = listings.find(|(_, listing)| listing.contains_key(&mount.path))?;
+    (survey.is_remote && mount.has_copy && is_written).then_some(node)
 }
 
 /// Returns the source of a mount that has no copy, and is inside a mount that has one.
@@ -273,6 +282,12 @@ fn warning(
         let deployed = state.service_named(&stack.name, &service.name);
         deployed.is_some_and(|deployed| deployed.spec.container.bind_copies.contains_key(path))
     };
+    if let Some(node) = hides_copy(stack, mount, survey).and_then(|node| state.nodes.get(node)) {
+        let name = node.name();
+        return Some(format!(
+            "node {name} has its own {path}, so the files on your machine are not used there."
+        ));
+    }
     match service.container.bind_copies.get(path) {
         Some(BindCopy::TooLarge) if is_lacking => {
             return Some(format!(
@@ -287,17 +302,6 @@ fn warning(
         Some(BindCopy::Content { .. }) if is_lacking && mount.is_writable => {
             return Some(format!(
                 "nodes without {path} get a read-only copy. Mount it with `:ro`, or use a volume for data."
-            ));
-        }
-        // A node compares its files with a copy only if no container writes there.
-        Some(BindCopy::Content { .. })
-            if survey.is_remote
-                && (mount.is_writable || uncopied_below(stack, mount).is_some())
-                && let Some(holder) = holders.iter().find_map(|node| state.nodes.get(node)) =>
-        {
-            return Some(format!(
-                "node {} has its own files at {path}, so those on your machine are not used.",
-                holder.name()
             ));
         }
         Some(_) | None => {}
