@@ -295,7 +295,7 @@ impl Args {
         }
         let selection = ServiceSelection::new(&self.services, dependencies(self.no_deps));
         let mut project = context.load_for_up(selection)?;
-        self.check_service_names(&project.stack)?;
+        self.check_service_names(context, &project.stack)?;
         let client = context.existing_node().await?;
         if let Some(client) = client.as_ref().filter(|_| self.yes) {
             changed_volumes::preview(client, &mut project.stack).await?;
@@ -371,7 +371,7 @@ impl Args {
         }
         let selection = ServiceSelection::new(&self.services, dependencies(self.no_deps));
         let project = context.load_for_up(selection)?;
-        self.check_service_names(&project.stack)?;
+        self.check_service_names(context, &project.stack)?;
         let client = context.node().await?;
         let policy = BuildPolicy::of_flags(self.build, self.no_build);
         let built = build_for(context, &client, &project, policy, self.quiet_build).await?;
@@ -444,8 +444,8 @@ impl Args {
     }
 
     /// Checks that there is a service to start, and the services that are named in options.
-    fn check_service_names(&self, stack: &Stack) -> Result<(), CliError> {
-        if stack.services.is_empty() && !self.no_start {
+    fn check_service_names(&self, context: &Context, stack: &Stack) -> Result<(), CliError> {
+        if stack.services.is_empty() && !self.no_start && !context.global.all_resources {
             let hint =
                 "If all services have profiles, enable one with --profile or COMPOSE_PROFILES.";
             return Err(CliError::new("no service selected").hint(hint));
