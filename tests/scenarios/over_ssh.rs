@@ -77,6 +77,14 @@ fn three_commands_lead_from_empty_servers_to_an_answering_domain() {
     servers.run(add).succeeds().says("already a worker");
     assert_eq!(programs(), before);
 
+    // Another alias of the account does not get the login that is open.
+    let shared =
+        "wharfie -H ssh://third ps && ls ../.ssh/* && wharfie -H ssh://third-without-key ps";
+    servers
+        .run(shared)
+        .fails_with(1)
+        .says("ssh could not log in");
+
     let docker = docker::client();
     servers
         .run(&format!("{docker} -H ssh://root@10.77.0.1 node ls"))

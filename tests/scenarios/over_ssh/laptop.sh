@@ -4,7 +4,9 @@ mkdir bin .ssh
 strip -o bin/wharfie "$1"
 ssh-keygen -q -t ed25519 -N '' -f key
 cat >ssh_config <<CONFIG
-Host third
+Host third-without-key
+    PubkeyAuthentication no
+Host third third-without-key
     HostName 10.77.0.3
     User root
 Host *
