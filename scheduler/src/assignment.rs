@@ -226,6 +226,12 @@ fn network_owner(service: &Service) -> Option<&str> {
     }
 }
 
+/// Returns whether another service joins this one's network namespace.
+fn has_network_sidecars(state: &State, service: &Service) -> bool {
+    let mut others = (service.stack.iter()).flat_map(|stack| state.stack_services(stack));
+    others.any(|other| network_owner(other) == Some(&service.spec.name))
+}
+
 /// An update may have finished while an old container [still drains](Task::is_draining_idle). If the user
 /// then stops the service, that container must not keep the command waiting.
 fn stop_request(service: &Service, task: &Task) -> Option<StopRequest> {
@@ -257,11 +263,7 @@ fn assigned(state: &State, service: &Service, spec: &ServiceSpec, task: &Task) -
         joins: joined_containers(state, service, &spec.container, task),
         existing_paths: host_paths::existing(state, service, spec, task),
         adopts_volumes: abandoned::is_adopting(state, task),
-        has_network_sidecars: service.stack.as_deref().is_some_and(|stack| {
-            state
-                .stack_services(stack)
-                .any(|other| network_owner(other) == Some(&spec.name))
-        }),
+        has_network_sidecars: has_network_sidecars(state, service),
         had_anonymous_volumes: awaited::had_anonymous_volumes(state, task),
         is_held: awaited::is_held(state, task),
         autonomy: task.autonomy,

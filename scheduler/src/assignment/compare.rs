@@ -170,6 +170,8 @@ impl<'a> Comparison<'a> {
             && old.versions.len() == new.versions.len()
             && (old.versions.iter().zip(&new.versions))
                 .all(|((one, old), (other, new))| one == other && Arc::ptr_eq(old, new))
+            && super::has_network_sidecars(&self.before.state, old)
+                == super::has_network_sidecars(&self.after.state, new)
     }
 
     /// Compares the ingress ports and domains of these services.

@@ -1361,3 +1361,20 @@ fn a_stack_cannot_have_more_containers_than_the_managers_can_record() {
         assert!(error.to_string().ends_with("the limit is 10000"), "{error}");
     }
 }
+
+/// The publisher asserts that it has missed no change of an assignment.
+#[test]
+fn the_owner_of_a_namespace_is_published_again_when_only_its_sidecar_is_deployed() {
+    let mut world = World::new();
+    world.up("web v1\nside v1").unwrap();
+    world.finish_update();
+    let options = DeployOptions {
+        services: vec!["side".to_owned()],
+        dependencies: Dependencies::Ignore,
+        ..DeployOptions::default()
+    };
+    world
+        .up_with("web v1\nside v1 inside web", options)
+        .unwrap();
+    world.finish_update();
+}
