@@ -83,6 +83,11 @@ impl Lab {
         lab.in_context("head -c 5MB /dev/urandom >file6");
         lab.build(0);
         lab.deploy();
+        // Only an update waits until a server without a health check listens.
+        for host in 0..HOSTS {
+            let url = format!("http://{}:8080/version", lab.cluster.address(host));
+            eventually("it listens", || lab.cluster.switch().get(&url));
+        }
         lab
     }
 
