@@ -79,7 +79,7 @@ pid=$(service_pid)
 has "a second run finds nothing to do" "already a manager" "$($init 2>&1)"
 is "and does not restart the node" "$pid" "$(service_pid)"
 
-# The next version reads another settings file. This edit needs an unoptimized binary: the optimizer splits the path.
+# The next version reads another settings file. Use a debug build: with a `dist` build, this upgrade does not fail.
 LC_ALL=C sed s,/etc/wharfie/agent.yaml,/etc/wharfie/later.yaml,g ../bin/wharfie >../next && chmod +x ../next
 version() { guest <<<'grep -c -m1 /etc/wharfie/later.yaml "/proc/$(systemctl show --property MainPID --value wharfie)/exe"'; }
 containers=$(wharfie ps -q)

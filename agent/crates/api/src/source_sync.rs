@@ -8,7 +8,8 @@
 //! ```
 //!
 //! A source is deployed by the same code as a CI job, and has the limits of a CI token. This module keeps nothing: a task ends
-//! with the leader's term, and the next leader deploys the commit that is still recorded as running.
+//! with the leader's term, and the next leader deploys the commit that is still recorded as running. After three
+//! interruptions, that commit has failed.
 //!
 //! | module | what it does |
 //! |---|---|

@@ -10,7 +10,7 @@
 //! 5. the nodes that have files there, preferring the deploying node.
 //!
 //! A deployment is rejected if its containers would start empty even though they had data on
-//! another node ([`HostPathError`]).
+//! a node that is not the user's own host ([`HostPathError`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
