@@ -188,6 +188,14 @@ impl Host {
             .succeeds();
     }
 
+    /// Gives the host's data root its own disk in memory, with a size such as `24m`.
+    pub(crate) fn mount_data_disk(&self, size: &str) {
+        let data = self.path("data");
+        fs::create_dir_all(&data).expect("a folder for the disk");
+        let mount = format!("mount -t tmpfs -o size={size} none {}", data.display());
+        self.shell(&mount).succeeds();
+    }
+
     /// Connects two hosts with a cable, using these addresses and prefix lengths.
     pub(crate) fn join(&self, other: &Self, own: &str, others: &str) {
         let line = format!(

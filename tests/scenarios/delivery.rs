@@ -224,9 +224,19 @@ fn a_worker_builds_with_other_nodes_only_if_it_is_a_builder() {
 
 #[test]
 fn an_image_that_was_never_deployed_survives_its_manager() {
-    let mut cluster = Cluster::without_images(3, 0);
-    for host in [1, 2].map(|index| cluster.host(index)) {
+    let mut cluster = Cluster::hosts(3);
+    // Copies depend on the disk's usage, so the test machine's disk must not count.
+    for index in 0..3 {
+        let host = cluster.host_mut(index);
+        host.mount_data_disk("400m");
+        host.start_agent();
+    }
+    cluster.found(3);
+    let others = [1, 2].map(|index| cluster.host(index));
+    let filler = |host: &Host| host.path("data/filler").display().to_string();
+    for host in others {
         host.import("busybox", "own.invalid/app:1", &[]);
+        (host.shell(&format!("fallocate -l 325M {}", filler(host)))).succeeds();
     }
     std::thread::sleep(secs(1));
     let host = cluster.host(0);
@@ -241,7 +251,15 @@ fn an_image_that_was_never_deployed_survives_its_manager() {
         std::thread::sleep(secs(1));
         (1..3).filter(has_copy).count()
     };
-    cluster.within(secs(180), "one other manager has copies", || {
+    cluster.within(secs(180), "a manager says that it has no room", || {
+        let logs = others.map(Host::agent_log).concat();
+        (logs.contains("more than 80% full").then_some(())).ok_or(logs)
+    });
+    assert_eq!(copies(&cluster, "busybox:1.35"), 0);
+    for host in others {
+        host.shell(&format!("rm {}", filler(host))).succeeds();
+    }
+    cluster.within(secs(90), "one other manager has copies", || {
         let counts = ["busybox:1.35", "gone:1"].map(|name| copies(&cluster, name));
         (counts == [1, 1])
             .then_some(())

@@ -116,10 +116,7 @@ impl Cluster {
     pub(crate) fn with_small_disks(managers: usize, workers: usize) -> Self {
         let mut cluster = Self::hosts(managers + workers);
         for host in &mut cluster.hosts {
-            let data = host.path("data");
-            fs::create_dir_all(&data).expect("a folder for the disk");
-            let disk = format!("mount -t tmpfs -o size=24m none {}", data.display());
-            host.shell(&disk).succeeds();
+            host.mount_data_disk("24m");
             host.start_agent();
             host.import("busybox", "busybox:1.35", &["--change", r#"CMD ["sh"]"#]);
         }

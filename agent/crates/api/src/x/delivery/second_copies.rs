@@ -6,7 +6,7 @@
 //! the owner does not answer ────► keep it: it may be the last copy
 //! ```
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use scheduler::state::State;
 use wharfie_compose::settings::ImageGcSettings;
 use wharfie_image::{ImageId, OwnImage, SecondCopy};
 use wharfie_model::id::NodeId;
-use wharfie_model::node::{NodeStatus, Role};
+use wharfie_model::node::{Node, NodeStatus, Role};
 
 use super::gc;
 use crate::Context;
@@ -27,16 +27,22 @@ const MIN_AGE: Duration = Duration::from_secs(60);
 /// Runs for the lifetime of the node, and acts while it is a manager of a cluster.
 pub async fn keep_second_copies(context: Arc<Context>, settings: ImageGcSettings) {
     let is_cluster = |state: &Arc<State>| state.nodes.len() > 1;
+    let mut last_errors = BTreeMap::new();
     while context.watch().wait_for(is_cluster).await.is_ok() {
         tokio::time::sleep(INTERVAL).await;
         let (state, copies) = (context.state(), context.images.second_copies());
+        let logged = std::mem::take(&mut last_errors);
         for node in state.nodes.values() {
             let is_keeper = node.is_builder() && keeper(&state, &node.id) == Some(&context.node);
             if (is_keeper || copies.values().any(|copy| copy.owner == node.id))
-                && let Err(error) = follow(&context, settings, &node.id, is_keeper).await
+                && let Err(error) = follow(&context, settings, node, is_keeper).await
             {
-                let node = node.name();
-                tracing::warn!(%error, node, "cannot update the second copies of a node's images");
+                let error = error.to_string();
+                if logged.get(&node.id) != Some(&error) {
+                    let node = node.name();
+                    tracing::warn!(%error, node, "cannot update the second copies of a node's images");
+                }
+                last_errors.insert(node.id.clone(), error);
             }
         }
     }
@@ -54,21 +60,27 @@ fn keeper<'a>(state: &'a State, owner: &NodeId) -> Option<&'a NodeId> {
 async fn follow(
     context: &Context,
     settings: ImageGcSettings,
-    owner: &NodeId,
+    node: &Node,
     is_keeper: bool,
 ) -> Result<(), EngineError> {
+    let owner = &node.id;
     let Some(images) = context.puller.peer_images().own_images_of(owner).await else {
-        return Ok(());
+        if node.status != NodeStatus::Ready {
+            return Ok(());
+        }
+        let reason = "the node does not list its images";
+        return Err(EngineError::Unavailable(reason.to_owned()));
     };
     // The owner has just confirmed its images, so a full disk need not keep them.
     let is_short = gc::bytes_above(context, settings.high_threshold)? > 0;
     let wanted = Vec::from_iter(images.iter().filter(|_| !is_short));
     let mut result = Ok(());
-    for image in &wanted {
-        let is_due = is_keeper
-            && image.age >= MIN_AGE.as_secs()
-            && image.size <= gc::bytes_below(context, settings.low_threshold)?;
-        if is_due || is_keeper && context.images.contains(&image.id) {
+    for image in images.iter().filter(|_| is_keeper) {
+        let is_here = context.images.contains(&image.id);
+        let is_due = !is_here && image.age >= MIN_AGE.as_secs();
+        if is_due && (is_short || image.size > gc::bytes_below(context, settings.low_threshold)?) {
+            result = result.and(Err(no_room(image, settings)));
+        } else if is_due || is_here && !is_short {
             result = result.and(copy(context, image, owner).await);
         }
     }
@@ -83,6 +95,15 @@ async fn follow(
     copies.retain(|id, copy| copy.owner == *owner && !is_needed(id, copy));
     release(context, copies.into_keys().collect()).await?;
     result
+}
+
+fn no_room(image: &OwnImage, settings: ImageGcSettings) -> EngineError {
+    let name = (image.tags.first()).map_or_else(|| image.id.to_string(), ToString::to_string);
+    EngineError::Unavailable(format!(
+        "no room for {name}: the disk would be more than {}% full. Free some space, or raise \
+         `image-gc.low-threshold`",
+        settings.low_threshold
+    ))
 }
 
 async fn copy(context: &Context, image: &OwnImage, owner: &NodeId) -> Result<(), EngineError> {
