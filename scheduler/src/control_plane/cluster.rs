@@ -26,8 +26,8 @@ use super::resource;
 use crate::control_plane::error::{CommandError, NodeBusyReason};
 use crate::raft::membership::keeps_quorum_without;
 use crate::raft::raft_id;
-use crate::reconcile::ca_rotation;
 use crate::reconcile::data::{loss, standalone};
+use crate::reconcile::{ca_rotation, volume_copies};
 use crate::state::draft::Voters;
 use crate::state::{Change, Draft, State};
 
@@ -579,6 +579,7 @@ fn check_data(state: &State, node: &Node, force: Force) -> Result<(), CommandErr
 fn remove_node(draft: &mut Draft<'_>, node: &Node) -> Reply {
     let held = loss::on_node(draft.state(), &node.id);
     loss::lose_node(draft, node, |_| false);
+    volume_copies::abort_copies_to(draft, &node.id);
     standalone::lose_host(draft, node, |path| !held.contains(path));
     let held: BTreeSet<String> = held.iter().map(Data::key).collect();
     let mut lost = loss::lost(draft.state());

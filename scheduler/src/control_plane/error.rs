@@ -353,7 +353,7 @@ pub enum CommandError {
     #[error("{problem}")]
     DataProtection { problem: String, remedy: String },
     #[error(
-        "the copy of volume `{volume}` expired, because it was not renewed in time or the leader's clock has jumped"
+        "the copy of volume `{volume}` expired, because it was not renewed in time, the volume or its destination was removed, or the leader's clock has jumped"
     )]
     CopyExpired { volume: String },
     #[error("source `{name}` was changed, or has moved on to another commit")]

@@ -51,7 +51,7 @@ pub(super) fn pass(draft: &mut Draft<'_>) -> Option<Timestamp> {
         let volume = (draft.state().volumes.get(&volume.spec.name).cloned()).unwrap_or(volume);
         match &volume.copy {
             None => release_former_node(draft, &volume),
-            Some(copy) if has_expired(copy, draft.now) => abort(draft, &copy.id),
+            Some(copy) if volume.removing || has_expired(copy, draft.now) => abort(draft, &copy.id),
             Some(copy) => {
                 stop_users(draft, &volume.spec.name);
                 next_expiry = Some(next_expiry.map_or(copy.expires, |at| at.min(copy.expires)));
@@ -290,15 +290,12 @@ fn was_stopped(state: &State, task: &Task) -> bool {
 }
 
 /// Lets the former node of a moved volume delete its copy, once no container is waiting to be
-/// placed.
+/// placed. If the volume is being removed, new containers wait for that deletion instead.
 fn release_former_node(draft: &mut Draft<'_>, volume: &Volume) {
     let is_waiting = |task: &Arc<Task>| {
         task.desired <= DesiredState::Running && task.status.state < TaskState::Assigned
     };
-    if users(draft.state(), &volume.spec.name)
-        .iter()
-        .any(is_waiting)
-    {
+    if !volume.removing && (users(draft.state(), &volume.spec.name).iter()).any(is_waiting) {
         return;
     }
     let mut volume = volume.clone();
@@ -347,6 +344,15 @@ pub fn consistency_groups(state: &State, volumes: &[String]) -> Vec<Vec<String>>
 pub(crate) fn abort(draft: &mut Draft<'_>, copy: &str) {
     for volume in members(draft.state(), copy) {
         abort_member(draft, &volume);
+    }
+}
+
+/// Aborts the copies to a node that is being removed. Finishing one would delete the only data.
+pub(crate) fn abort_copies_to(draft: &mut Draft<'_>, node: &NodeId) {
+    let state = draft.state().clone();
+    let copies = state.volumes.values().filter_map(|it| it.copy.as_ref());
+    for copy in copies.filter(|copy| copy.to.as_ref() == Some(node)) {
+        abort(draft, &copy.id);
     }
 }
 

@@ -11,7 +11,7 @@ use wharfie_model::task_report::Report;
 
 use super::fleet::{Fate, Fleet};
 use crate::control_plane::CommandError;
-use crate::control_plane::command::{Command, CopyStep, DeployOptions, Start};
+use crate::control_plane::command::{Command, CopyStep, DeployOptions, Force, Start};
 use crate::control_plane::tests::world::stack;
 use crate::reconcile::slot;
 use crate::reconcile::volume_copies::{
@@ -113,6 +113,40 @@ fn the_old_copy_stays_while_the_containers_are_unplaced() {
     fleet.settle();
     assert_eq!(node_of_db(&fleet), Some(other));
     assert_eq!(fleet.state.volumes[VOLUME].obsolete_on, [home].into());
+}
+
+#[test]
+fn a_move_fails_and_keeps_the_data_if_its_destination_is_removed() {
+    let (mut fleet, home, other) = fleet();
+    let to = Some(other.clone());
+    step(&mut fleet, CopyStep::Begin { to }).unwrap();
+    let (node, force) = (other.to_string(), Force::Yes);
+    fleet.command(Command::RemoveNode { node, force }).unwrap();
+    step(&mut fleet, CopyStep::Finish).unwrap_err();
+    fleet.settle();
+    assert_eq!(node_of_db(&fleet), Some(home.clone()));
+    let copies = Vec::from_iter(fleet.state.volumes[VOLUME].nodes_with_copies());
+    assert_eq!(copies, [&home]);
+}
+
+#[test]
+fn a_volume_that_is_removed_during_or_after_a_move_is_deleted_on_both_nodes() {
+    for is_finished in [false, true] {
+        let (mut fleet, home, other) = fleet();
+        let to = Some(other.clone());
+        step(&mut fleet, CopyStep::Begin { to }).unwrap();
+        if is_finished {
+            // Its containers wait, so the old copy stays.
+            fleet.drain(other.as_str());
+            step(&mut fleet, CopyStep::Finish).unwrap();
+        }
+        let mut volume = fleet.state.volumes[VOLUME].clone();
+        Arc::make_mut(&mut volume).removing = true;
+        fleet.change(|_| vec![Change::SetVolume(volume)]);
+        fleet.settle();
+        let unused = if is_finished { home } else { other };
+        assert_eq!(fleet.state.volumes[VOLUME].obsolete_on, [unused].into());
+    }
 }
 
 #[test]
