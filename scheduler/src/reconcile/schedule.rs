@@ -22,6 +22,7 @@ use wharfie_model::task::{DesiredState, StopRequest, Task, TaskState};
 use wharfie_model::time::Timestamp;
 
 use super::fencing;
+use super::place::unschedulable::is_refusal;
 use super::{nodes, place, restart, slot};
 use crate::state::{Change, Draft, State, is_on_node};
 
@@ -233,19 +234,28 @@ fn replace_lost(draft: &mut Draft<'_>, service: &Service, job: &JobState) {
     }
 }
 
-/// Gives the current version to a run that is still waiting for a node. Its own version may never
-/// find one, and would block all later runs.
+/// Gives the current version to a run that is still waiting for a node, or whose node cannot restart
+/// it. Its own version may never find room, and would block all later runs.
 fn replace_unplaced(draft: &mut Draft<'_>, service: &Service, job: &JobState) {
+    let is_restart = |task: &Task| task.created_at != task.container_created_at;
     let outdated: Vec<Arc<Task>> = current_tasks(draft.state(), service, job)
         .filter(|task| task.version != service.version && task.desired == DesiredState::Running)
-        .filter(|task| !is_on_node(task) && task.created_at == task.container_created_at)
+        .filter(|task| !is_on_node(task) && (!is_restart(task) || is_refusal(&task.status.reason)))
         .filter(|task| !service.stopped_slots.contains(&task.slot))
         .cloned()
         .collect();
     for task in outdated {
-        draft.push(Change::RemoveTask(task.id.clone()));
         let node = task.node.as_ref().filter(|_| service.is_on_each_node());
-        slot::make(draft, service, task.slot, DesiredState::Running, None, node);
+        let replaces = is_restart(&task).then_some(&*task);
+        slot::make(
+            draft,
+            service,
+            task.slot,
+            DesiredState::Running,
+            replaces,
+            node,
+        );
+        draft.push(Change::RemoveTask(task.id.clone()));
     }
 }
 

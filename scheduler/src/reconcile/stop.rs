@@ -70,14 +70,15 @@ fn end(draft: &mut Draft<'_>, service: &Service, task: &Task) {
 }
 
 /// Returns whether a task must be stopped. A container that was created but not started is not
-/// affected by a stop.
+/// affected by a stop, unless it is part of a scheduled run: nothing would start it later, and the
+/// run would never end.
 fn must_end(service: &Service, task: &Task) -> bool {
     if service.removal.is_some() {
         return true;
     }
-    service.stopped_slots.contains(&task.slot)
-        && task.desired == DesiredState::Running
-        && !task.status.state.is_terminal()
+    let is_due = task.desired == DesiredState::Running
+        || task.desired == DesiredState::Ready && service.is_scheduled();
+    service.stopped_slots.contains(&task.slot) && is_due && !task.status.state.is_terminal()
 }
 
 /// Returns whether the task is being stopped, or will be.

@@ -4,12 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use wharfie_model::schedule::{CalendarTimes, JobState, Times};
+use wharfie_model::task::{DesiredState, Task};
 use wharfie_model::time::Timestamp;
 
 use super::fleet::{Fate, Fleet, Leader};
 use crate::control_plane::CommandError;
-use crate::control_plane::command::{Command, DeployOptions, RunningContainers, Volumes};
+use crate::control_plane::command::{
+    Command, Dependents, DeployOptions, RunningContainers, Volumes,
+};
 use crate::control_plane::tests::world::stack;
+use crate::state::Change;
 
 /// Formats the outcomes of the runs, and what happened to the other scheduled times:
 /// `completed, failed; 1 skipped, 1 waits`.
@@ -317,6 +321,55 @@ fn a_run_on_a_dead_node_does_not_block_later_runs() {
             "{settings}: {runs}"
         );
     }
+}
+
+#[test]
+fn a_run_ends_if_it_is_replaced_or_stopped_while_it_moves_to_another_node() {
+    let stop = |stack, services| Command::StopServices {
+        stack,
+        services,
+        grace_seconds: None,
+    };
+    for (command, expected) in [(None, "stopped, completed"), (Some(stop), "stopped")] {
+        let mut fleet = Fleet::new("n1\nn2");
+        fleet.up("backup v1 every 60 replace");
+        start_run(&mut fleet);
+        fleet.drain("n1");
+        fleet.decide();
+        assert!((fleet.state.tasks.values()).any(|task| task.desired == DesiredState::Ready));
+        if let Some(command) = command {
+            fleet.command(services(command)).unwrap();
+        }
+        fleet.now = fleet.now.plus(Duration::from_secs(60));
+        fleet.decide();
+        fleet.settle();
+        assert_eq!(shown(&fleet), expected, "{}", fleet.shown());
+    }
+}
+
+#[test]
+fn a_run_that_its_node_cannot_restart_gets_the_current_version() {
+    let mut fleet = Fleet::new("n1 gpu-names=a,b");
+    fleet.up("ai v1 gpus 1\nbackup v1 every 60 gpus 1");
+    start_run(&mut fleet);
+    fleet.now = fleet.now.plus(Duration::from_secs(1));
+    let restart = |stack, services| Command::RestartServices {
+        stack,
+        services,
+        grace_seconds: None,
+        dependents: Dependents::Restart,
+    };
+    fleet.command(services(restart)).unwrap();
+    // Another container has taken its GPU by the time it has stopped.
+    let taken = fleet.state.tasks.values().next().unwrap().resources.clone();
+    let mut next_run = Task::clone(fleet.state.tasks.values().next_back().unwrap());
+    next_run.resources = taken;
+    fleet.change(|_| vec![Change::SetTask(Arc::new(next_run))]);
+    fleet.settle();
+    assert_eq!(shown(&fleet), "running", "{}", fleet.shown());
+    fleet.up("ai v1 gpus 1\nbackup v2 every 60 gpus 1");
+    assert_eq!(shown(&fleet), "completed", "{}", fleet.shown());
+    assert_eq!(fleet.shown(), "n1: ai.1 backup.1+");
 }
 
 #[test]
