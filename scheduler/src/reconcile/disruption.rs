@@ -55,7 +55,9 @@ pub fn check(state: &State, tasks: &[Arc<Task>]) -> Result<(), BudgetError> {
 }
 
 /// Like [`check`], but does not count on the nodes whose heartbeats are late, which only the leader knows.
+/// Their own replicas may still serve, so stopping one of those needs room in the budget too.
 pub(crate) fn admit(draft: &Draft<'_>, tasks: &[Arc<Task>]) -> Result<(), BudgetError> {
+    check(draft.state(), tasks)?;
     check_without(draft.state(), tasks, draft.suspects())
 }
 

@@ -13,8 +13,9 @@ use wharfie_model::task::{DesiredState, TaskState};
 use super::fleet::{Fate, Fleet};
 use crate::control_plane::command::{Command, CopyStep, Dependents, DeployOptions, Force};
 use crate::control_plane::tests::world::{rollback_of, stack};
-use crate::reconcile::{slot, volume_copies};
-use crate::state::Change;
+use crate::reconcile::{disruption, slot, volume_copies};
+use crate::state::draft::IdGenerator;
+use crate::state::{Change, Draft};
 use crate::{plan, status};
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
@@ -65,6 +66,21 @@ fn crash(fleet: &mut Fleet, slot: u32) {
         Change::Observe(task.id.clone(), status)
     }));
     fleet.change(|_| changes);
+}
+
+#[test]
+fn a_member_whose_heartbeats_are_late_may_neither_be_counted_on_nor_stopped_freely() {
+    let mut fleet = deployed(MEMBERS);
+    let admits = |fleet: &Fleet, slot: u32| {
+        let member = |slot: u32| fleet.state.tasks.values().find(|it| it.slot == slot);
+        let suspects = member(1).unwrap().node.iter().cloned().collect();
+        let mut ids = IdGenerator::new([3; 32]);
+        let draft = Draft::new(&fleet.state, &mut ids, fleet.now).with_suspects(suspects);
+        disruption::admit(&draft, &[member(slot).unwrap().clone()]).is_ok()
+    };
+    assert!(admits(&fleet, 1) && !admits(&fleet, 2));
+    crash(&mut fleet, 2);
+    assert!(!admits(&fleet, 1) && admits(&fleet, 2));
 }
 
 #[test]
