@@ -215,7 +215,10 @@ fn check_tasks(state: &State) -> Result<(), String> {
             // A successor is prepared with its static address, and starts after the old container.
             let is_successor = (known.0, known.1) == (owner.0, owner.1);
             if *known != owner && !(is_successor && is_static(attachment.address)) {
-                return Err(format!("address {} is assigned twice", attachment.address));
+                let (address, other) = (attachment.address, state.container(known.2));
+                return Err(format!(
+                    "address {address} is assigned twice: to {task:?}, and to {other:?}"
+                ));
             }
         }
         let is_live = task.desired <= DesiredState::Running && !task.status.state.is_terminal();

@@ -93,6 +93,7 @@ fn earlier_failures_stay_fixed() {
     ] {
         run(seed, None).unwrap();
     }
+    run(1_799_084_001_236, None).unwrap();
 }
 
 #[test]

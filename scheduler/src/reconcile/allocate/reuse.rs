@@ -68,9 +68,7 @@ pub(super) fn former_addresses(state: &State, network: &Network, task: &Task) ->
         service.is_some_and(|service| service.virtual_addresses.contains_key(&network.id))
     };
     let may_run = |other: &Arc<Task>| {
-        let status = other.status.state;
-        !status.is_terminal() && (other.desired <= DesiredState::Running || slot::is_live(other))
-            || status == TaskState::Orphaned && has_virtual_ip()
+        !has_ended(other) || other.status.state == TaskState::Orphaned && has_virtual_ip()
     };
     if predecessors(state, task).any(may_run) {
         return None;
@@ -91,12 +89,17 @@ pub(super) fn former_addresses(state: &State, network: &Network, task: &Task) ->
     }
 }
 
-/// Detaches the exited containers whose addresses a task has taken over. They get new addresses if
-/// they run again.
+/// Returns whether a run has exited, or was stopped before it reached a node.
+fn has_ended(task: &Task) -> bool {
+    task.status.state.is_terminal() || task.desired > DesiredState::Running && !slot::is_live(task)
+}
+
+/// Detaches the [ended](has_ended) containers whose addresses a task has taken over. They get new
+/// addresses if they run again.
 pub(super) fn detach_predecessors(draft: &mut Draft<'_>, task: &Task) {
     let is_taken = |old: &Attachment| task.has_address(old);
     let detached: Vec<Arc<Task>> = predecessors(draft.state(), task)
-        .filter(|other| other.status.state.is_terminal() && other.attachments.iter().any(is_taken))
+        .filter(|other| has_ended(other) && other.attachments.iter().any(is_taken))
         .cloned()
         .collect();
     for old in detached {
