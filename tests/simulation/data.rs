@@ -116,11 +116,9 @@ impl Ledger {
             {
                 self.reported.insert(task.container.clone());
             }
-            // A node that is cut off may still start a container whose successor has started elsewhere.
+            // A node may still start a container after its successor has started with new volumes.
             let is_dropped = task.desired == DesiredState::Remove
-                || task.desired == DesiredState::Shutdown
-                    && task.status.state == TaskState::Assigned
-                    && is_superseded(after, task);
+                || task.status.state < TaskState::Running && is_superseded(after, task);
             if is_dropped && !self.reported.contains(&task.container) {
                 self.disposable.insert(task.container.clone());
             }

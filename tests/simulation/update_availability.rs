@@ -2,10 +2,12 @@
 //!
 //! - with `start-first`, only if another container in the same slot is serving;
 //! - with `stop-first`, only if fewer than `parallelism` other slots are empty because of the
-//!   update, and fewer than `max_unavailable` for any reason.
+//!   update, and fewer than `max_unavailable` for any reason. That limit does not apply to a one-shot,
+//!   whose slots are empty once it has completed.
 //!
 //! Containers that are unhealthy, restarted, on a node that is down or drained, or surplus stop for
-//! other reasons. So do the users of a volume that is being copied, or of a network that is replaced.
+//! other reasons. So do the users of a volume that is being copied, or of a network that is replaced,
+//! and a container that moves to another node with its version.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -87,6 +89,7 @@ fn exceeds_max_unavailable(before: &State, after: &State, service: &Service, tas
     let slots = slot::layout(after, service).into_keys();
     let empty = slots.filter(|slot| is_empty(before, *slot) && is_empty(after, *slot));
     !has_replacement(after, task)
+        && !slot::is_one_shot(after, service)
         && !is_empty(before, task.slot)
         && !after.is_status_stale(task)
         && service
@@ -124,7 +127,10 @@ fn stops_for_update(state: &State, service: &Service, task: &Task) -> bool {
     let loses_network = (task.attachments.iter())
         .filter_map(|attachment| state.networks.get(&attachment.network))
         .any(|network| network.successor.is_some());
+    let moves = slot::last(state, service, task.slot)
+        .is_some_and(|last| last.container != task.container && last.version == task.version);
     task.version != service.version
+        && !moves
         && node.is_some_and(|node| node.status == NodeStatus::Ready)
         && node.is_some_and(|node| node.availability != Availability::Drain)
         && (state.container(&task.container)).is_some_and(|latest| latest.id == task.id)
