@@ -87,13 +87,14 @@ fn all_invariants_hold_under_faults() {
 /// generators change.
 #[test]
 fn earlier_failures_stay_fixed() {
-    for seed in [
+    let chosen = [
         42_016, 43_047, 44_031, 46_019, 46_052, 46_054, 46_103, 130_917, 150_341, 150_895, 170_707,
         180_485, 190_209, 201_000, 301_100, 301_107,
-    ] {
+    ];
+    let from_soaks = [1_799_084_001_236, 1_799_087_000_566];
+    for seed in chosen.into_iter().chain(from_soaks) {
         run(seed, None).unwrap();
     }
-    run(1_799_084_001_236, None).unwrap();
 }
 
 #[test]

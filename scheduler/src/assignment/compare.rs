@@ -161,7 +161,11 @@ impl<'a> Comparison<'a> {
         };
         let (before, after) = (stack(self.before, old), stack(self.after, new));
         let same_logins = before.map(|stack| &stack.logins) == after.map(|stack| &stack.logins);
+        // In stopped slots, these decide whether an old container still drains.
+        let progress = |row: &Service| (row.version, row.rollout.is_finished());
         same_logins
+            && old.stopped_slots == new.stopped_slots
+            && (new.stopped_slots.is_empty() || progress(old) == progress(new))
             && self.before.state.data.is_same(&self.after.state.data)
             && !specs(new).any(|spec| spec.container.shares_with_others())
             && old.stack == new.stack
