@@ -141,7 +141,7 @@ pub fn observe(draft: &mut Draft<'_>, node: &NodeId, report: &Report) {
         let Some(task) = draft.state().tasks.get(id) else {
             continue;
         };
-        if task.node.as_ref() != Some(node) {
+        if task.node.as_ref() != Some(node) || data::loss::awaits_data(draft.state(), task) {
             continue;
         }
         if status.state == TaskState::Pending && data::awaited::is_held(draft.state(), task) {

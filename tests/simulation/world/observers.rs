@@ -9,6 +9,7 @@ use scheduler::state::State;
 use wharfie_model::id::NodeId;
 use wharfie_model::service::Service;
 use wharfie_model::task::{Task, TaskState};
+use wharfie_model::volume::Volume;
 
 use super::{CLIENT_INTERVAL, Event, World};
 use crate::addresses::CurrentHost;
@@ -116,6 +117,15 @@ impl World {
             if old.is_none_or(|old| (old.version, old.rollout.phase) != (version, rollout.phase)) {
                 let (name, phase, reason) = (&service.spec.name, rollout.phase, &rollout.reason);
                 self.log(format!("  {name} v{version} is {phase:?} {reason}"));
+            }
+        }
+        for (name, volume) in after.volumes.iter() {
+            let place = |it: &Volume| (it.node.clone(), it.is_created, it.lost_on.clone());
+            if before.volumes.get(name).map(|old| place(old)) != Some(place(volume)) {
+                self.log(format!(
+                    "  volume {name} (node, created, lost on): {:?}",
+                    place(volume)
+                ));
             }
         }
         // The runs of a scheduled service would push everything else out of the trace.

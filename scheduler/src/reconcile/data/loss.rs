@@ -17,9 +17,10 @@ use wharfie_model::service::Service;
 use wharfie_model::task::{DesiredState, Task, TaskState, TaskStatus};
 use wharfie_model::volume::Volume;
 
-use super::{held_by, host_paths, keeps_anonymous_volumes, standalone};
+use super::{held_by, host_paths, keeps_anonymous_volumes, requirements, standalone};
+use crate::assignment::spec_of;
 use crate::reconcile::{allocate, own_volumes};
-use crate::state::{Change, Draft, State};
+use crate::state::{Change, Draft, State, is_on_node};
 
 /// Returns the data that only this node has.
 pub fn on_node(state: &State, node: &NodeId) -> BTreeSet<Data> {
@@ -206,6 +207,21 @@ pub(crate) fn unassign(draft: &mut Draft<'_>, container: &ContainerId, reason: &
         resources: BTreeMap::new(),
         ..Task::clone(last)
     });
+}
+
+/// Returns whether a container is [unassigned](unassign) because its data is lost or on another node.
+/// If it is tied to its node, a late report from there must not assign it again.
+pub(crate) fn awaits_data(state: &State, task: &Task) -> bool {
+    let (false, Some(node), Some(service), Some(spec)) = (
+        is_on_node(task),
+        &task.node,
+        state.service_of(task),
+        spec_of(state, task),
+    ) else {
+        return false;
+    };
+    let needed = requirements(state, service, spec, Some(task));
+    !needed.is_ok_and(|needed| needed.iter().all(|data| data.nodes.contains(node)))
 }
 
 /// Returns whether a global service mounts the volume, in which case each node has separate data

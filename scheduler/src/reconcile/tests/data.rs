@@ -1240,3 +1240,24 @@ fn a_discarded_volume_starts_again_where_a_user_has_anonymous_volumes() {
         assert_eq!(fleet.shown(), "n1: | n2: app.1 backup.1");
     }
 }
+
+#[test]
+fn a_late_report_does_not_return_a_container_to_the_node_that_lost_its_volume() {
+    let mut fleet = Fleet::new("n1\nn2");
+    fleet.up("db v1 volume data");
+    reports_volumes(&mut fleet, "n1", &["shop_data"]);
+    // Its anonymous volumes tie it to the node.
+    let task = db(&fleet);
+    let mut status = task.status.clone();
+    status.anonymous_volumes = true;
+    fleet.change(|_| vec![Change::Observe(task.id.clone(), Box::new(status.clone()))]);
+    let report = Report {
+        volumes: Some(Vec::new()),
+        tasks: vec![(task.id.clone(), status)],
+        ..Report::default()
+    };
+    fleet.report("n1", &report);
+    fleet.settle();
+    assert_eq!(db(&fleet).status.state, TaskState::Pending);
+    shows(&fleet, "was lost on node n1");
+}
