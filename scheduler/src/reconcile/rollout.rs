@@ -461,7 +461,7 @@ fn advance(
         }
     }
     // Successive updates may have left several old containers: one is enough.
-    if let Some(best) = longest_serving(&slot.old) {
+    if let Some(best) = longest_serving(draft.state(), &slot.old) {
         let others = slot.old.iter().filter(|task| task.id != best.id);
         // The dependents still have the best one, so they do not restart yet.
         stop_containers(draft, service, &others.cloned().collect::<Vec<_>>());
@@ -616,7 +616,7 @@ fn waits_for_node_in_vain(state: &State, service: &Service, new: &Task) -> bool 
 /// Removes all but one of the old containers of a slot that has not been started: a deployment has
 /// replaced the update that created the others.
 fn remove_duplicates(draft: &mut Draft<'_>, service: &Service, slot: &Slot) {
-    let Some(best) = longest_serving(&slot.old) else {
+    let Some(best) = longest_serving(draft.state(), &slot.old) else {
         return;
     };
     // A container that is stopping for a prepared one stays until a successor has taken its address.
@@ -628,14 +628,16 @@ fn remove_duplicates(draft: &mut Draft<'_>, service: &Service, slot: &Slot) {
     }
 }
 
-/// Returns the container to keep: the oldest serving one.
-fn longest_serving(old: &[Arc<Task>]) -> Option<&Arc<Task>> {
+/// Returns the container to keep: the oldest serving one, or otherwise the oldest that has run and may
+/// have written data.
+fn longest_serving<'a>(state: &State, old: &'a [Arc<Task>]) -> Option<&'a Arc<Task>> {
     old.iter().max_by_key(|task| {
         let stays = task.desired <= DesiredState::Running;
         (
             stays,
             task.desired != DesiredState::Remove,
             slot::is_serving(task),
+            slot::has_container_run(state, task),
             Reverse(&task.id),
         )
     })
@@ -838,7 +840,7 @@ fn replace(draft: &mut Draft<'_>, service: &Service, slot: &Slot) {
         DesiredState::Ready
     };
     // After a failed update with `--renew-anon-volumes`, the data is still with the container that serves.
-    let with_data = longest_serving(&slot.old)
+    let with_data = longest_serving(draft.state(), &slot.old)
         .filter(|old| predecessor.replaces.is_none() && slot::is_serving(old))
         .unwrap_or(predecessor);
     let replaces = slot.displaced.is_none().then_some(&**with_data);
