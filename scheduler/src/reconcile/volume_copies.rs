@@ -11,6 +11,7 @@
 //! their nodes delete them.
 //!
 //! A move also stops and moves the containers that must share a node with the volume's containers.
+//! It is aborted if the volume or its destination is removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
