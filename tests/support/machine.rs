@@ -230,8 +230,12 @@ pub(super) fn describe(damage: &[String]) -> String {
 
 /// Spawns a process that holds new namespaces open, with a table in their firewall.
 fn spawn_anchor(table: &str) -> io::Result<Child> {
-    // Making the mounts private first separates them from the real machine's mounts.
-    let script = r#"mount --make-rshared / && ip link set lo up && nft "$1" && echo up && exec sleep infinity"#;
+    // Making the mounts private first separates them from the real machine's mounts. The real machine may have wharfie or
+    // Docker installed, whose settings, data and plugins must not reach a test.
+    let script = r#"for directory in /etc/cdi /etc/docker /etc/wharfie /run/docker /run/wharfie /var/lib/wharfie; do
+            [ ! -d $directory ] || mount -t tmpfs -o mode=755 none $directory || exit
+        done
+        mount --make-rshared / && ip link set lo up && nft "$1" && echo up && exec sleep infinity"#;
     let mut anchor = Command::new("unshare")
         .args(["--net", "--mount", "--uts", "--propagation", "private"])
         .args(["sh", "-c", script, "sh", table])

@@ -6,7 +6,12 @@ mount --bind bin /usr/local/bin
 mount --bind lib /var/lib
 mount --make-private /var/lib
 mount --make-shared /var/lib
-[ ! -e /usr/bin/docker ] || mount --bind /dev/null /usr/bin/docker
+# An empty server lacks these programs, whatever this machine has.
+for program in docker dockerd firewall-cmd sudo ufw; do
+    for directory in /usr/bin /usr/sbin; do
+        [ ! -e "$directory/$program" ] || mount --bind /dev/null "$directory/$program"
+    done
+done
 rm -rf /etc/wharfie
 # The test's cleanup looks for containers here.
 ln -s "$PWD/lib/wharfie" data
