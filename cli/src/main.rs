@@ -19,7 +19,7 @@ fn main() -> ExitCode {
         return wharfie_runtime::shim::run();
     }
     if wharfie_dns::is_name_server() {
-        return wharfie_dns::run();
+        return wharfie_dns::run(wharfie_runtime::confine_self);
     }
     if wharfie_ingress::is_ingress() {
         return wharfie_ingress::run(wharfie_runtime::confine_self);
@@ -33,6 +33,9 @@ fn main() -> ExitCode {
     if let Err(code) = wharfie_api::source_sync::sandbox::enter_if_requested() {
         return code;
     }
+    // A program that was started through `/proc/self/exe`, as after `join`, would be listed as `exe`.
+    let _ = nix::sys::prctl::set_name(c"wharfie");
+    wharfie_sys::sandbox::set_seccomp_filter(wharfie_runtime::unprivileged_filter);
     let invocation = Invocation::parse(std::env::args_os());
     // A node handles many requests concurrently, whereas a command waits for one thing at a time.
     let mut runtime = if invocation.is_agent() {

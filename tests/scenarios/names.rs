@@ -94,6 +94,11 @@ fn names_resolve_while_the_node_is_down() {
     ask(&host).succeeds();
     host.start_agent();
     ask(&host).succeeds();
+    let status = host.shell("cat /proc/$(pgrep -f '^wharfie-dns' --ns $$ --nslist mnt)/status");
+    (status.succeeds())
+        .says("Uid:\t65522\t65522\t65522\t65522")
+        .says("CapBnd:\t0000000000000000")
+        .says("Seccomp:\t2");
     // The DNS process is restarted, too.
     host.shell("kill -9 $(pgrep -f '^wharfie-dns' --ns $$ --nslist mnt)")
         .succeeds();

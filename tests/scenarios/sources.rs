@@ -103,6 +103,32 @@ fn webhook(secret: &str) -> String {
     )
 }
 
+/// `ssh` runs in the sandbox of `git`, where it must still get a source's key and store the server's.
+#[test]
+fn a_source_is_read_over_ssh() {
+    let host = Host::new();
+    let home = host.path("").display().to_string();
+    host.shell(&format!(
+        "cd {home} && mount -t tmpfs run /run && mkdir /run/sshd && echo 'root:*:::::::' >shadow \
+         && mount --bind shadow /etc/shadow && for key in key host-key; do ssh-keygen -q -t ed25519 -N '' -f $key; done"
+    ))
+    .succeeds();
+    let sshd = format!(
+        "/usr/sbin/sshd -D -f /dev/null -h {home}/host-key -o AuthorizedKeysFile={home}/key.pub -o StrictModes=no -o PidFile=none"
+    );
+    let origin = Origin::served_by(&host, &sshd, 22);
+    let commit = origin.push_version("one");
+    let url = format!(
+        "ssh://root@127.0.0.1{}",
+        host.path("served/app.git").display()
+    );
+    let add = format!("source add app {url} --allow image=busybox --ssh-key-file {home}/key");
+    host.wharfie(&add).succeeds().says(&commit);
+    host.exec("app", "web", "cat /www/index.html").says("one");
+    host.wharfie("source rm app").succeeds();
+    host.wharfie("-p app down").succeeds();
+}
+
 #[test]
 fn a_push_goes_live_through_a_webhook_and_a_failed_commit_is_tried_once() {
     let mut host = Host::bare();

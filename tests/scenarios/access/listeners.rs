@@ -74,7 +74,7 @@ pub(super) fn ports() -> Table<Find, Listener<Port>> {
             listener("Port published on 127.0.0.1", "no no yes no no",
                 "(tcp 127.0.0.1:8082)?", "network/src/ports.rs", Tcp(8082)),
             listener("DNS, on 127.0.0.11 in each container", "no no no yes yes",
-                "container (tcp|udp) 127.0.0.11:4", "dns/src/server.rs", Dns),
+                "container (tcp|udp) 127.0.0.11:4", "dns/src/handover.rs", Dns),
         ],
     }
 }

@@ -17,8 +17,9 @@ const NEED_ROOT: [&str; 8] = [
     "wharfie-runtime",
     "wharfie-volume",
 ];
-/// The other tests that need root: one changes the owner of a socket, and one creates namespaces.
-const ROOT_TESTS: [&str; 2] = [
+/// The other tests that need root: one changes the owner of a socket, and the others create namespaces.
+const ROOT_TESTS: [&str; 3] = [
+    "a_sandboxed_program",
     "listen::tests::replaces_a_dead_socket_but_not_a_live_one",
     "sandboxed_targets_hold_their_properties",
 ];

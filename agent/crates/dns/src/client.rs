@@ -16,9 +16,11 @@ use tracing::warn;
 use wharfie_model::assignment::{AssignedNetwork, VirtualAddress};
 use wharfie_model::id::ContainerId;
 use wharfie_sys::companion::{self, Companion};
+use wharfie_sys::namespace::NetworkNamespace;
 use wharfie_sys::tasks;
 
-use super::process::Request;
+use super::handover::Handover;
+use super::process::{Need, Request};
 use super::{DnsError, DnsView, PROCESS, Queries};
 
 /// The name servers of this host's containers.
@@ -27,6 +29,8 @@ pub struct NameServers {
     known: Mutex<Known>,
     /// The [revision](Known::revision) that was last sent to the process.
     sent_revision: tokio::sync::Mutex<u64>,
+    /// Held during a handover. Two at once could redirect a container's queries to the sockets that the process discards.
+    handing_over: tokio::sync::Mutex<()>,
     /// The task that watches the process and finishes when it exits.
     watcher: tokio::sync::Mutex<Option<JoinHandle<()>>>,
 }
@@ -53,6 +57,7 @@ impl NameServers {
             },
             known: Mutex::default(),
             sent_revision: tokio::sync::Mutex::default(),
+            handing_over: tokio::sync::Mutex::default(),
             watcher: tokio::sync::Mutex::default(),
         }))
     }
@@ -110,14 +115,26 @@ impl NameServers {
     ) -> Result<(), DnsError> {
         let served = (pid, view.clone());
         self.known().served.insert(container.clone(), served);
-        let request = Request::Serve {
-            container: container.clone(),
-            pid,
-            view,
-        };
         let failed = |source| DnsError::Listen { pid, source };
         self.send_names().await.map_err(failed)?;
-        self.request(&request).await.map_err(failed)
+        self.start().await.map_err(failed)?;
+        self.hand_over(container, pid, view).await.map_err(failed)
+    }
+
+    async fn hand_over(&self, container: &ContainerId, pid: u32, view: DnsView) -> io::Result<()> {
+        let _only_one = self.handing_over.lock().await;
+        let request = Request::Serve {
+            container: container.clone(),
+            namespace: NetworkNamespace::of(pid)?.inode()?,
+            view,
+        };
+        let mut stream = self.companion.send(&request).await?;
+        if self.companion.answer::<Need>(&mut stream).await? == Need::Nothing {
+            return Ok(());
+        }
+        Handover::open(pid).await?.send(&stream).await?;
+        let result: Result<(), String> = self.companion.answer(&mut stream).await?;
+        result.map_err(io::Error::other)
     }
 
     /// Returns when the process has the current names.

@@ -13,7 +13,8 @@
 //! |---|---|---|
 //! | [`zones`] | names and addresses of each network | yes |
 //! | [`responder`] | answers a query from the zones | yes |
-//! | [`server`] | serves the sockets in one container's namespace | |
+//! | [`handover`] | opens the sockets in one container's namespace, which only the node may enter | |
+//! | [`server`] | serves these sockets | |
 //! | [`redirect`] | redirects port 53 to these sockets, so that the container can use the port itself | |
 //! | [`upstream`] | forwards queries to other DNS servers | |
 //! | [`queries`] | counts queries | |
@@ -51,14 +52,15 @@ use parking_lot::{Mutex, MutexGuard, RwLock};
 use serde::{Deserialize, Serialize};
 use wharfie_model::assignment::AssignedNetwork;
 use wharfie_model::id::{ContainerId, NetworkId};
-use wharfie_sys::namespace::NetworkNamespace;
 
+use handover::Sockets;
 use queries::QueryCounters;
 use resolv_conf::HostResolvers;
 use server::Server;
 use zones::Zones;
 
 mod client;
+mod handover;
 mod process;
 mod queries;
 mod redirect;
@@ -144,30 +146,23 @@ impl Dns {
         *self.zones.write() = zones;
     }
 
-    /// Serves 127.0.0.11:53 (UDP and TCP) in the network namespace of `pid`.
-    ///
-    /// The loopback interface must be up, so the caller calls `Networks::connect` first. A second call for
-    /// the same container only replaces its view.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`DnsError`] when the namespace is gone, or no socket can be opened in it.
-    async fn serve(
+    /// Serves a container's sockets.
+    fn serve(
         self: &Arc<Self>,
         container: &ContainerId,
-        pid: u32,
+        sockets: Sockets,
         view: DnsView,
-    ) -> Result<(), DnsError> {
-        if let Some(server) = self.servers().get(container) {
-            server.set_view(view);
-            return Ok(());
-        }
-        let failed = |source| DnsError::Listen { pid, source };
-        let namespace = NetworkNamespace::of(pid).map_err(failed)?;
-        let sockets = namespace.run(server::Sockets::bind).await.map_err(failed)?;
-        let server = Server::start(sockets, view, Arc::clone(self));
+    ) -> io::Result<()> {
+        let server = Server::start(sockets, view, Arc::clone(self))?;
         self.servers().insert(container.clone(), server);
         Ok(())
+    }
+
+    /// Replaces the view of a container that is served.
+    fn set_view(&self, container: &ContainerId, view: DnsView) {
+        if let Some(server) = self.servers().get(container) {
+            server.set_view(view);
+        }
     }
 
     /// Closes the container's sockets, which keep its namespace alive until then.

@@ -1,11 +1,14 @@
 //! The DNS server process for all containers on this host. It keeps running while the node
 //! restarts.
 //!
+//! It parses the packets of every container, so it runs as its own user, without capabilities and with a seccomp filter.
+//!
 //! It exits when neither a container nor a node needs it, or when a newer process has replaced it.
 
 use std::collections::HashMap;
+use std::fs::File;
 use std::io;
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -20,10 +23,15 @@ use tokio::sync::{Mutex, Notify};
 use tokio::time::{Instant, interval};
 use wharfie_model::assignment::AssignedNetwork;
 use wharfie_model::id::ContainerId;
-use wharfie_sys::namespace::NetworkNamespace;
-use wharfie_sys::{companion, tasks};
+use wharfie_sys::companion::{self, Confine};
+use wharfie_sys::{host_network, tasks};
 
+use super::handover::{Handover, WatchedProcess};
 use super::{Dns, DnsView};
+
+/// The user and the group of the process. It follows the IDs of the ingress and of sources, which neither Debian nor systemd
+/// allocates.
+const ID: u32 = 65522;
 
 /// Interval between checks for containers that exited while no node was running.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -36,10 +44,12 @@ const MAX_REPLACED: Duration = Duration::from_secs(30);
 pub(super) enum Request {
     /// The names on all networks.
     Update(Vec<AssignedNetwork>),
-    /// Serves names in a process's network namespace, or just changes which names are served.
+    /// Serves names in a network namespace, or just changes which names are served. The first reply is a [`Need`], and
+    /// only a handover is followed by another one.
     Serve {
         container: ContainerId,
-        pid: u32,
+        /// The namespace's inode.
+        namespace: u64,
         view: DnsView,
     },
     Stop {
@@ -51,8 +61,15 @@ pub(super) enum Request {
     Watch,
 }
 
+/// What the process needs from the node to serve a container.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Need {
+    Nothing,
+    Handover,
+}
+
 /// Serves names until the process is not needed any more.
-pub fn run() -> ExitCode {
+pub fn run(confine: Confine) -> ExitCode {
     let _ = nix::sys::prctl::set_name(c"wharfie-dns");
     let mut arguments = std::env::args().skip(1);
     let (Some(socket), Some(program)) = (arguments.next(), arguments.next()) else {
@@ -61,15 +78,23 @@ pub fn run() -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
-    match runtime.and_then(|runtime| runtime.block_on(serve(Path::new(&socket), program))) {
+    match runtime.and_then(|runtime| runtime.block_on(serve(Path::new(&socket), program, confine)))
+    {
         Ok(()) => ExitCode::SUCCESS,
         Err(_) => ExitCode::FAILURE,
     }
 }
 
-async fn serve(socket: &Path, program: String) -> io::Result<()> {
+async fn serve(socket: &Path, program: String, confine: Confine) -> io::Result<()> {
     let control = companion::listen(socket)?;
-    let own_socket = inode(socket);
+    let own_socket = File::options()
+        .read(true)
+        .custom_flags(libc::O_PATH)
+        .open(socket)?;
+    // The process of a rootless node has no privileges on the host, and stays the node's user.
+    if std::env::var_os(host_network::NAMESPACE_VARIABLE).is_none() {
+        confine(ID, &[])?;
+    }
     let mut replaced_at = None;
     let servers = Arc::new(Servers {
         program,
@@ -88,7 +113,7 @@ async fn serve(socket: &Path, program: String) -> io::Result<()> {
                 tasks::spawn(servers.clone().answer(stream));
             }
             _ = check.tick() => {
-                if inode(socket) != own_socket {
+                if own_socket.metadata()?.nlink() == 0 {
                     // A newer process has taken over the path.
                     replaced_at.get_or_insert_with(Instant::now);
                 }
@@ -105,17 +130,12 @@ async fn serve(socket: &Path, program: String) -> io::Result<()> {
     }
 }
 
-/// Identifies the socket at a path.
-fn inode(socket: &Path) -> Option<u64> {
-    std::fs::metadata(socket).ok().map(|file| file.ino())
-}
-
 /// The name servers of all containers.
 struct Servers {
     program: String,
     dns: Arc<Dns>,
     /// The process of each container that is served, and its namespace.
-    namespaces: Mutex<HashMap<ContainerId, (u32, u64)>>,
+    namespaces: Mutex<HashMap<ContainerId, (WatchedProcess, u64)>>,
     /// Number of open node connections.
     nodes: AtomicUsize,
     /// Notified when a container or a node goes away.
@@ -134,9 +154,18 @@ impl Servers {
             }
             Request::Serve {
                 container,
-                pid,
+                namespace,
                 view,
-            } => self.serve(container, pid, view).await,
+            } => {
+                if self.serves(&container, namespace).await {
+                    self.dns.set_view(&container, view);
+                    let _ = companion::reply(&mut stream, &Need::Nothing).await;
+                    return;
+                }
+                let served = self.serve(container, namespace, view, &mut stream).await;
+                // The node's process reports what failed; this is only the reason.
+                served.map_err(|error| error.to_string())
+            }
             Request::Stop { container } => {
                 self.namespaces.lock().await.remove(&container);
                 self.dns.stop(&container).await;
@@ -161,29 +190,35 @@ impl Servers {
         let _ = companion::reply(&mut stream, &result).await;
     }
 
-    async fn serve(&self, container: ContainerId, pid: u32, view: DnsView) -> Result<(), String> {
-        let namespace = NetworkNamespace::of(pid).and_then(|namespace| namespace.inode());
-        let namespace = namespace.map_err(|error| error.to_string())?;
-        let before = (self.namespaces.lock().await).insert(container.clone(), (pid, namespace));
-        if before.is_some_and(|(_, before)| before != namespace) {
-            // Another run of the container.
-            self.dns.stop(&container).await;
-        }
-        let served = self.dns.serve(&container, pid, view).await;
-        // The node's process reports what failed; this is only the reason.
-        served.map_err(|super::DnsError::Listen { source, .. }| source.to_string())
+    async fn serves(&self, container: &ContainerId, namespace: u64) -> bool {
+        let namespaces = self.namespaces.lock().await;
+        (namespaces.get(container)).is_some_and(|(_, served)| *served == namespace)
+    }
+
+    async fn serve(
+        &self,
+        container: ContainerId,
+        namespace: u64,
+        view: DnsView,
+        node: &mut UnixStream,
+    ) -> io::Result<()> {
+        companion::reply(node, &Need::Handover).await?;
+        let Handover { sockets, process } = Handover::receive(node).await?;
+        let mut namespaces = self.namespaces.lock().await;
+        // An earlier run of the container.
+        namespaces.remove(&container);
+        self.dns.stop(&container).await;
+        self.dns.serve(&container, sockets, view)?;
+        namespaces.insert(container, (process, namespace));
+        Ok(())
     }
 
     /// Stops the servers of exited containers, whose sockets would keep the namespaces alive.
     /// Returns whether the process is no longer needed.
     async fn are_unneeded(&self) -> bool {
         let mut namespaces = self.namespaces.lock().await;
-        let is_over = |(pid, namespace): &(u32, u64)| {
-            let now = NetworkNamespace::of(*pid).and_then(|namespace| namespace.inode());
-            now.ok() != Some(*namespace)
-        };
         let ended: Vec<ContainerId> = (namespaces.iter())
-            .filter(|(_, process)| is_over(process))
+            .filter(|(_, (process, _))| process.is_gone())
             .map(|(container, _)| container.clone())
             .collect();
         for container in ended {

@@ -5,7 +5,7 @@
 //! that opens a thousand idle connections delays neither other containers nor its own queries.
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -20,16 +20,9 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
 use wharfie_sys::tasks;
 
+use super::handover::Sockets;
 use super::responder::{Reaction, Transport, respond, respond_error};
-use super::{Dns, DnsView, Upstream, redirect, upstream};
-
-/// The same address as Docker's embedded DNS server.
-const ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
-const PORT: u16 = 53;
-
-/// Candidate ports; the server listens on the first free one. IANA has assigned none of them, so no
-/// program in the container needs them.
-const LISTEN_PORTS: [u16; 7] = [4, 6, 8, 10, 12, 14, 16];
+use super::{Dns, DnsView, Upstream, upstream};
 
 /// Maximum number of upstream queries in flight per container. Further queries fail immediately.
 const MAX_FORWARDED: usize = 128;
@@ -50,40 +43,6 @@ const MAX_QUERIES_PER_CONNECTION: usize = 100;
 /// saturate a CPU.
 const ERROR_BACKOFF: Duration = Duration::from_millis(10);
 
-/// Sockets that were opened in the container's namespace.
-pub(super) struct Sockets {
-    udp: UdpSocket,
-    tcp: TcpListener,
-}
-
-impl Sockets {
-    /// Binds in the network namespace of the calling thread, and redirects port 53 to these sockets.
-    ///
-    /// The thread must have entered the runtime that will serve them.
-    pub(super) fn bind() -> io::Result<Self> {
-        let first_free = LISTEN_PORTS
-            .into_iter()
-            .find_map(|port| match bind_both(port) {
-                Err(error) if error.kind() == io::ErrorKind::AddrInUse => None,
-                bound => Some((port, bound)),
-            });
-        let (port, bound) = first_free.ok_or(io::ErrorKind::AddrInUse)?;
-        let (udp, tcp) = bound?;
-        redirect::redirect_port(ADDRESS, PORT, port)?;
-        udp.set_nonblocking(true)?;
-        tcp.set_nonblocking(true)?;
-        Ok(Self {
-            udp: UdpSocket::from_std(udp)?,
-            tcp: TcpListener::from_std(tcp)?,
-        })
-    }
-}
-
-fn bind_both(port: u16) -> io::Result<(std::net::UdpSocket, std::net::TcpListener)> {
-    let udp = std::net::UdpSocket::bind((ADDRESS, port))?;
-    Ok((udp, std::net::TcpListener::bind((ADDRESS, port))?))
-}
-
 /// The running DNS server of one container.
 pub(super) struct Server {
     shared: Arc<Shared>,
@@ -99,7 +58,9 @@ struct Shared {
 }
 
 impl Server {
-    pub(super) fn start(sockets: Sockets, view: DnsView, dns: Arc<Dns>) -> Self {
+    pub(super) fn start(sockets: Sockets, view: DnsView, dns: Arc<Dns>) -> io::Result<Self> {
+        let udp = UdpSocket::from_std(sockets.udp)?;
+        let tcp = TcpListener::from_std(sockets.tcp)?;
         let shared = Arc::new(Shared {
             dns,
             view: RwLock::new(Arc::new(view)),
@@ -107,10 +68,10 @@ impl Server {
             forwarded: Semaphore::new(MAX_FORWARDED),
         });
         let tasks = [
-            tasks::spawn(serve_udp(Arc::clone(&shared), sockets.udp)),
-            tasks::spawn(serve_tcp(Arc::clone(&shared), sockets.tcp)),
+            tasks::spawn(serve_udp(Arc::clone(&shared), udp)),
+            tasks::spawn(serve_tcp(Arc::clone(&shared), tcp)),
         ];
-        Self { shared, tasks }
+        Ok(Self { shared, tasks })
     }
 
     pub(super) fn set_view(&self, view: DnsView) {

@@ -10,6 +10,7 @@ use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::rdata::A;
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 use nix::sched::{CloneFlags, unshare};
+use wharfie_sys::namespace::NetworkNamespace;
 
 use super::*;
 use zones::tests::networks;
@@ -58,6 +59,12 @@ impl Container {
             std::thread::spawn(spawn).join().unwrap(),
             ContainerId::new("c"),
         )
+    }
+
+    async fn serve(&self, dns: &Arc<Dns>, view: DnsView) {
+        let handover = handover::Handover::open(self.0.id()).await.unwrap();
+        assert!(!handover.process.is_gone());
+        dns.serve(&self.1, handover.sockets, view).unwrap();
     }
 
     async fn run<T: Send + 'static>(
@@ -173,9 +180,7 @@ fn a_container_resolves_names_of_its_networks_and_upstream_names() {
         dns.update(&networks(&["front: web=10.1.1.2", "back: db=10.1.2.2"]));
         let container = Container::start();
         let upstream = Upstream::Servers(vec![Ipv4Addr::LOCALHOST.into()]);
-        dns.serve(&container.1, container.0.id(), view(upstream))
-            .await
-            .unwrap();
+        container.serve(&dns, view(upstream)).await;
         assert_eq!(container.resolve("web.").await, "NoError 10.1.1.2");
         assert_eq!(
             container.resolve_upstream("example.com.").await,
@@ -193,9 +198,7 @@ fn no_query_leaves_an_internal_network() {
         let dns = Dns::new();
         dns.update(&networks(&["front: web=10.1.1.2", "back: db=10.1.2.2"]));
         let container = Container::start();
-        dns.serve(&container.1, container.0.id(), view(Upstream::Disabled))
-            .await
-            .unwrap();
+        container.serve(&dns, view(Upstream::Disabled)).await;
         assert_eq!(container.resolve("example.com.").await, "NXDomain");
         assert_eq!(container.resolve("db.").await, "NXDomain");
         assert_eq!(container.resolve("web.").await, "NoError 10.1.1.2");
@@ -208,9 +211,7 @@ fn no_query_leaves_an_internal_network() {
             virtual_addresses: BTreeMap::new(),
             upstream: Upstream::Servers(vec![Ipv4Addr::LOCALHOST.into()]),
         };
-        dns.serve(&container.1, container.0.id(), both)
-            .await
-            .unwrap();
+        dns.set_view(&container.1, both);
         assert_eq!(container.resolve("db.").await, "NoError 10.1.2.2");
         assert_eq!(
             container.resolve_upstream("example.com.").await,
@@ -225,9 +226,7 @@ fn a_query_fails_when_no_upstream_server_responds() {
         let dns = Dns::new();
         let container = Container::start();
         let upstream = Upstream::Servers(vec![Ipv4Addr::LOCALHOST.into()]);
-        dns.serve(&container.1, container.0.id(), view(upstream))
-            .await
-            .unwrap();
+        container.serve(&dns, view(upstream)).await;
         assert_eq!(container.resolve("example.com.").await, "ServFail");
     });
 }
@@ -245,9 +244,7 @@ fn a_stopped_server_closes_its_sockets() {
         let dns = Dns::new();
         let container = Container::start();
         for _ in 0..3 {
-            dns.serve(&container.1, container.0.id(), view(Upstream::Disabled))
-                .await
-                .unwrap();
+            container.serve(&dns, view(Upstream::Disabled)).await;
             dns.stop(&container.1).await;
             // A child that another test forks at this moment has copies of the sockets until it calls exec.
             let start = std::time::Instant::now();
@@ -267,9 +264,7 @@ fn a_container_can_run_its_own_dns_server() {
         for address in ["10.1.1.2", "10.1.1.3"] {
             let dns = Dns::new();
             dns.update(&networks(&[&format!("front: web={address}")]));
-            dns.serve(&container.1, container.0.id(), view(Upstream::Disabled))
-                .await
-                .unwrap();
+            container.serve(&dns, view(Upstream::Disabled)).await;
             for listen in ["0.0.0.0:53", "[::]:53", "127.0.0.1:53", "127.0.0.11:53"] {
                 let bind = move || {
                     let both = || {
@@ -304,9 +299,7 @@ fn a_thousand_silent_connections_delay_no_query() {
         let dns = Dns::new();
         dns.update(&networks(&["front: web=10.1.1.2"]));
         let container = Container::start();
-        dns.serve(&container.1, container.0.id(), view(Upstream::Disabled))
-            .await
-            .unwrap();
+        container.serve(&dns, view(Upstream::Disabled)).await;
         let _silent = container
             .run(|| {
                 let server: SocketAddr = "127.0.0.11:53".parse().map_err(io::Error::other)?;
@@ -330,9 +323,7 @@ fn long_responses_are_sent_over_tcp() {
         let dns = Dns::new();
         dns.update(&networks(&[&format!("front: web={}", many.join(","))]));
         let container = Container::start();
-        dns.serve(&container.1, container.0.id(), view(Upstream::Disabled))
-            .await
-            .unwrap();
+        container.serve(&dns, view(Upstream::Disabled)).await;
         let query = query("web.");
         let response = container.run(move || {
             use std::io::{Read, Write};

@@ -91,7 +91,6 @@ mod trusted_proxies;
 pub use certificate::{CertificateError, is_for_other_hosts, preference};
 pub use control::RouteProblem;
 pub use driver::{IngressError, IngressProcess};
-pub use privileges::Confine;
 pub use process::run;
 pub use requests::{DURATION_BOUNDS, ServiceRequests};
 

@@ -7,14 +7,12 @@ use std::io;
 use std::os::unix::fs::{chroot, lchown};
 use std::path::Path;
 
+use wharfie_sys::companion::Confine;
 use wharfie_sys::host_network;
 
 /// The user and the group of the process. Neither Debian nor systemd allocates this id, and unlike `nobody` it is not shared
 /// with other programs.
 const ID: u32 = 65520;
-
-/// Switches the calling thread to a user and a group, with only the named capabilities, `no_new_privs` and a seccomp filter.
-pub type Confine = fn(u32, &[&str]) -> io::Result<()>;
 
 /// Enters the directory of the access log, and drops all other privileges. The caller must be the only thread.
 ///

@@ -23,13 +23,14 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use wharfie_model::http_route::INGRESS_PORTS;
+use wharfie_sys::companion::Confine;
 use wharfie_sys::host_network;
 use wharfie_sys::{companion, packet, tasks};
 
 use super::access_log::{self, AccessLog};
 use super::backend::Backends;
 use super::control::{Applied, Request};
-use super::privileges::{self, Confine};
+use super::privileges;
 use super::requests::RequestCounters;
 use super::rules::auth_server::AuthServer;
 use super::server::Servers;

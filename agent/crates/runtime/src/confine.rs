@@ -20,7 +20,7 @@ use wharfie_sys::namespace::in_user_namespace;
 use super::apparmor;
 use super::capability::CapabilitySet;
 use super::kernel;
-use super::oci::{Linux, PosixRlimit, Process};
+use super::oci::{Linux, LinuxSeccomp, PosixRlimit, Process};
 use super::rlimit;
 use super::runtime_error::{ErrorContext, RuntimeError};
 use super::seccomp;
@@ -221,8 +221,6 @@ impl Confinement {
 pub fn confine_self(id: u32, capabilities: &[&str]) -> io::Result<()> {
     let names: Vec<String> = capabilities.iter().map(|name| (*name).to_owned()).collect();
     let capabilities = CapabilitySet::from_oci(&names);
-    let profile = seccomp::for_container(&SeccompProfile::Default, capabilities);
-    let filter = profile.and_then(|profile| profile.as_ref().map(seccomp::compile).transpose());
     let confinement = Confinement {
         uid: id,
         gid: id,
@@ -232,11 +230,32 @@ pub fn confine_self(id: u32, capabilities: &[&str]) -> io::Result<()> {
         capabilities,
         no_new_privileges: true,
         apparmor: None,
-        seccomp: filter.map_err(io::Error::other)?,
+        seccomp: Some(seccomp::compile(&default_profile(capabilities)?).map_err(io::Error::other)?),
         limits: Vec::new(),
         oom_score_adj: None,
     };
     (confinement.apply()).map_err(|error| io::Error::other(error.message()))
+}
+
+/// Returns the default seccomp filter of a container without capabilities, as an array of `struct sock_filter`. It also
+/// forbids tracing, because the program may share the host's PID namespace.
+///
+/// # Errors
+///
+/// Fails if the profile cannot be compiled for this architecture.
+pub fn unprivileged_filter() -> io::Result<Vec<u8>> {
+    const TRACING: [&str; 3] = ["process_vm_readv", "process_vm_writev", "ptrace"];
+    let mut profile = default_profile(CapabilitySet::from_oci(&[]))?;
+    for rule in &mut profile.syscalls {
+        rule.names.retain(|name| !TRACING.contains(&name.as_str()));
+    }
+    let filter = seccomp::compile(&profile).map_err(io::Error::other)?;
+    Ok(filter.as_bytes().to_vec())
+}
+
+fn default_profile(capabilities: CapabilitySet) -> io::Result<LinuxSeccomp> {
+    let profile = seccomp::for_container(&SeccompProfile::Default, capabilities);
+    (profile.map_err(io::Error::other)?).ok_or_else(|| io::ErrorKind::Unsupported.into())
 }
 
 /// Returns the capabilities in `wanted` that are in this process's bounding set. Setting a

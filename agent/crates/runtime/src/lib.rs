@@ -75,7 +75,7 @@ mod user_namespace;
 pub use cgroup::shims::KeptShimCgroup;
 pub use cgroup::{Usage, UsageBuffer, UsageReader, cgroup_controllers, ignored_limits};
 pub use cgroup_probe::unsupported_limits;
-pub use confine::confine_self;
+pub use confine::{confine_self, unprivileged_filter};
 pub use cpus::{too_many_cpus, unavailable_cpuset};
 pub use driver::{AttachReservation, Containers};
 pub use overlay::Purpose;

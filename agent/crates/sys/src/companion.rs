@@ -31,6 +31,9 @@ const MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
+/// Switches the calling thread to a user and a group, with only the named capabilities, `no_new_privs` and a seccomp filter.
+pub type Confine = fn(u32, &[&str]) -> io::Result<()>;
+
 /// The node's view of a companion.
 pub struct Companion {
     /// The `argv[0]` that tells the program what role to take.
@@ -86,11 +89,14 @@ impl Companion {
         send(&self.socket, request).await
     }
 
-    /// Sends a request, and waits for the reply. A process that does not reply is killed, and
-    /// restarted by the next request.
+    /// Sends a request, and waits for the [answer](Self::answer).
     pub async fn request<T: DeserializeOwned>(&self, request: &impl Serialize) -> io::Result<T> {
-        let mut stream = self.send(request).await?;
-        let reply = receive(&mut stream).await;
+        self.answer(&mut self.send(request).await?).await
+    }
+
+    /// Waits for a reply. A process that does not reply is killed, and restarted by the next request.
+    pub async fn answer<T: DeserializeOwned>(&self, stream: &mut UnixStream) -> io::Result<T> {
+        let reply = receive(stream).await;
         if let Err(error) = &reply
             && error.kind() == io::ErrorKind::TimedOut
             && let Some(pid) = stream.peer_cred()?.pid()

@@ -19,6 +19,7 @@ use thiserror::Error;
 use tokio::process::Command;
 
 use super::host_network;
+use super::sandbox::{Access, Sandbox};
 
 /// The time limit for one command. It is enough for a large repository over a slow connection.
 pub const TIMEOUT: Duration = Duration::from_secs(600);
@@ -32,6 +33,8 @@ pub struct Git {
     pub environment: Vec<(String, OsString)>,
     /// Replaces the inherited umask, which determines the modes of the files.
     pub umask: Option<Mode>,
+    /// What Git may access. A node always sets it, whereas the command line has only its user's privileges.
+    pub sandbox: Option<Sandbox>,
 }
 
 /// How much history to fetch.
@@ -68,6 +71,14 @@ impl Git {
         }
     }
 
+    /// Like [`Self::in_directory`], and lets Git write to that directory, which must exist.
+    #[must_use]
+    pub fn owning(&self, directory: &Path) -> Self {
+        let mut git = self.in_directory(directory);
+        git.sandbox = (git.sandbox).map(|sandbox| sandbox.with(directory, Access::ReadWrite));
+        git
+    }
+
     /// Creates an empty repository whose remote `origin` has this URL.
     pub async fn init(&self, url: &str) -> Result<(), GitError> {
         self.run(&["init", "--quiet"]).await?;
@@ -98,8 +109,14 @@ impl Git {
     /// killed if the future is dropped.
     pub async fn run(&self, arguments: &[&str]) -> Result<String, GitError> {
         let action = || arguments.first().copied().unwrap_or_default().to_owned();
-        let mut command = self.command(arguments);
-        let output = host_network::run(async move { command.output().await });
+        let (mut command, sandbox) = (self.command(arguments), self.sandbox.clone());
+        let output = host_network::run(async move {
+            let child = match sandbox {
+                Some(sandbox) => sandbox.spawn(command)?,
+                None => command.spawn()?,
+            };
+            child.wait_with_output().await
+        });
         let output = tokio::time::timeout(TIMEOUT, output).await;
         let output = output.map_err(|_| GitError::Timeout { action: action() })?;
         let output = output.map_err(GitError::NotRun)?;
@@ -124,6 +141,8 @@ impl Git {
             .env("GIT_COMMITTER_EMAIL", "wharfie@localhost")
             .envs(self.environment.iter().cloned())
             .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
             .kill_on_drop(true);
         // The caller may run in a hook of another repository, which these variables point to.
         for name in ["GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE"] {

@@ -51,6 +51,7 @@ pub mod nft_batch;
 pub mod packet;
 pub mod proc;
 pub mod rolling_log;
+pub mod sandbox;
 pub mod tasks;
 #[cfg(target_os = "linux")]
 pub mod tcp_diag;

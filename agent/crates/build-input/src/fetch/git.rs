@@ -17,6 +17,7 @@ use url::Position;
 use wharfie_dockerfile::plan::GitSource;
 use wharfie_syntax::source_url::redact_urls;
 use wharfie_sys::git::{Git, GitError, History};
+use wharfie_sys::sandbox::{Access, Sandbox};
 
 use super::{FetchError, SourceCredentials, parse_url, write_error};
 
@@ -127,17 +128,27 @@ impl<'a> Repository<'a> {
             }
         }
         let mut environment = config_variables(settings);
+        let ssh_files = if origin.starts_with("http") || origin.starts_with("git://") {
+            // For submodules.
+            ".ssh/known_hosts"
+        } else {
+            ".ssh"
+        };
+        let mut sandbox = Sandbox::default().with_home(ssh_files);
         if let Some(socket) = &credentials.ssh_agent {
+            sandbox = sandbox.with(socket, Access::ReadOnly);
             environment.push(("SSH_AUTH_SOCK".to_owned(), socket.into()));
         }
         environment.push(("GIT_TERMINAL_PROMPT".to_owned(), "0".into()));
         environment.push(("GIT_CONFIG_NOSYSTEM".to_owned(), "1".into()));
         let git = Git {
-            directory: Some(directory.to_owned()),
+            directory: None,
             environment,
+            sandbox: Some(sandbox),
             // The modes of the files must not depend on the caller.
             umask: Some(Mode::from_bits_truncate(0o022)),
         };
+        let git = git.owning(directory);
         Ok((Self { directory, git }, origin))
     }
 

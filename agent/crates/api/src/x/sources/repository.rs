@@ -4,11 +4,11 @@
 //! submodule cannot borrow them. No credential is written to a disk, where the lock of a manager would not protect it.
 
 use std::ffi::OsString;
-use std::fs::{self, File, Permissions};
-use std::io::{self, Write as _};
-use std::os::fd::AsRawFd as _;
+use std::fs::{File, Permissions};
+use std::io::{self, Seek as _, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -22,6 +22,7 @@ use wharfie_model::scope::{GrantKind, StackScope};
 use wharfie_model::source::{SourceSecrets, SourceSpec};
 use wharfie_syntax::source_url::redact_urls;
 use wharfie_sys::git::{Git, GitError, History};
+use wharfie_sys::sandbox::Sandbox;
 use wharfie_sys::{tasks, tree};
 
 /// The time limit for listing references. A server that hangs must not delay the next poll for long.
@@ -108,7 +109,8 @@ impl Repository {
         spec: &SourceSpec,
         secrets: &SourceSecrets,
     ) -> Result<Self, RepositoryError> {
-        let ssh = SshFiles::of(secrets).map_err(RepositoryError::Credentials)?;
+        let mut sandbox = Sandbox::default();
+        let ssh = SshFiles::of(secrets, &mut sandbox).map_err(RepositoryError::Credentials)?;
         let ssh_command = match &ssh {
             Some(files) => files.command(secrets.known_hosts.is_some()),
             None => "false".to_owned(),
@@ -129,6 +131,7 @@ impl Repository {
         let git = Git {
             directory: Some(PathBuf::from("/")),
             environment,
+            sandbox: Some(sandbox),
             // The user of the sandbox has to read the files, and images must not depend on the manager.
             umask: Some(Mode::from_bits_truncate(0o022)),
         };
@@ -144,8 +147,7 @@ impl Repository {
     ) -> Result<Option<String>, RepositoryError> {
         let repository = Self::open(spec, secrets)?;
         repository.head().await?;
-        let known_hosts =
-            (repository.ssh.as_ref()).map(|ssh| fs::read_to_string(&ssh.known_hosts.path));
+        let known_hosts = (repository.ssh.as_ref()).map(|ssh| ssh.known_hosts.read());
         known_hosts
             .transpose()
             .map_err(RepositoryError::Credentials)
@@ -172,7 +174,7 @@ impl Repository {
         head: &Head,
         directory: &Path,
     ) -> Result<String, RepositoryError> {
-        let git = self.git.in_directory(directory);
+        let git = self.git.owning(directory);
         git.init(&self.spec.url).await?;
         match git.fetch(&head.name, History::Shallow).await {
             Err(GitError::Failed { .. }) => git.fetch(&head.name, History::Complete).await?,
@@ -196,7 +198,7 @@ impl Repository {
             let Some(directory) = open.pop() else {
                 return Ok(());
             };
-            let git = self.git.in_directory(&directory);
+            let git = self.git.owning(top).in_directory(&directory);
             // This resolves relative URLs.
             git.run(&["submodule", "--quiet", "init"]).await?;
             let settings = git.run(&["config", "--local", "--list", "-z"]).await?;
@@ -259,14 +261,17 @@ fn printable(text: &str) -> String {
 }
 
 impl SshFiles {
-    fn of(secrets: &SourceSecrets) -> io::Result<Option<Self>> {
+    fn of(secrets: &SourceSecrets, sandbox: &mut Sandbox) -> io::Result<Option<Self>> {
         let Some(key) = &secrets.ssh_key else {
             return Ok(None);
         };
         Ok(Some(Self {
             // ssh(1) rejects a key without a final newline.
-            key: MemoryFile::new(&format!("{}\n", key.reveal().trim_end()))?,
-            known_hosts: MemoryFile::new(secrets.known_hosts.as_deref().unwrap_or_default())?,
+            key: MemoryFile::new(&format!("{}\n", key.reveal().trim_end()), sandbox)?,
+            known_hosts: MemoryFile::new(
+                secrets.known_hosts.as_deref().unwrap_or_default(),
+                sandbox,
+            )?,
         }))
     }
 
@@ -281,22 +286,25 @@ impl SshFiles {
     }
 }
 
-/// A file in memory. It has a path in this process's `/proc`, because ssh(1) closes the descriptors that it inherits.
+/// A file in memory. It has a path in the sandbox, because ssh(1) closes the descriptors that it inherits.
 struct MemoryFile {
     path: PathBuf,
-    _file: File,
+    file: Arc<File>,
 }
 
 impl MemoryFile {
-    fn new(content: &str) -> io::Result<Self> {
+    fn new(content: &str, sandbox: &mut Sandbox) -> io::Result<Self> {
         let mut file = File::from(memfd_create("source", MFdFlags::MFD_CLOEXEC)?);
         file.set_permissions(Permissions::from_mode(0o600))?;
         file.write_all(content.as_bytes())?;
-        let process = fs::canonicalize("/proc/self")?;
-        Ok(Self {
-            path: process.join(format!("fd/{}", file.as_raw_fd())),
-            _file: file,
-        })
+        let file = Arc::new(file);
+        let path = sandbox.share(file.clone())?;
+        Ok(Self { path, file })
+    }
+
+    fn read(&self) -> io::Result<String> {
+        (&*self.file).rewind()?;
+        io::read_to_string(&*self.file)
     }
 }
 
