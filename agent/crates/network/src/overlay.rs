@@ -48,7 +48,7 @@ fn overhead(node: IpAddr) -> u32 {
 ///
 /// # Errors
 ///
-/// Fails if the host does not have the tunnels' address, or if the kernel rejects a request.
+/// Fails if the kernel rejects a request.
 pub(super) async fn mtu(netlink: &Netlink, overlay: &AssignedOverlay) -> Result<u32, NetworkError> {
     let mut outer = outer_mtu(netlink, overlay.local).await?;
     if overlay.encryption.is_some() {

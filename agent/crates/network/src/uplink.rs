@@ -6,10 +6,13 @@
 
 use std::net::IpAddr;
 
+use tracing::warn;
 use wharfie_sys::proc::routes;
 
 use super::netlink::Netlink;
 use super::{NetworkError, kernel};
+
+const ETHERNET_MTU: u32 = 1500;
 
 /// Returns the MTU of the default route's interface, or `None` if there is no default route.
 pub(super) async fn mtu(netlink: &Netlink) -> Result<Option<u32>, NetworkError> {
@@ -23,8 +26,14 @@ pub(super) async fn mtu(netlink: &Netlink) -> Result<Option<u32>, NetworkError> 
 }
 
 /// Returns the MTU of the interface that has this node's tunnel address.
+///
+/// A host may boot with another address, or with none, while no manager can assign it new tunnels. Its containers must still
+/// start and reach each other, so the default route stands in.
 pub(super) async fn outer_mtu(netlink: &Netlink, address: IpAddr) -> Result<u32, NetworkError> {
-    (netlink.mtu_at(address).await)
-        .map_err(kernel("look up the interface of the tunnels"))?
-        .ok_or(NetworkError::NotOurAddress { address })
+    let own = netlink.mtu_at(address).await;
+    if let Some(mtu) = own.map_err(kernel("look up the interface of the tunnels"))? {
+        return Ok(mtu);
+    }
+    warn!(%address, "this host does not have its advertised address: its containers cannot reach other nodes");
+    Ok(mtu(netlink).await?.unwrap_or(ETHERNET_MTU))
 }
