@@ -1,5 +1,8 @@
 //! Runs the cluster's fence command on the leader, for each lost node whose leases have expired.
+//!
+//! The command gets only what the node cannot choose: its ID, its name and its labels. Its address is its own claim.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -74,13 +77,46 @@ async fn fence(manager: &ManagerHandle, node: &Node, line: &str) {
 
 async fn execute(node: &Node, line: &str) -> Result<(), String> {
     let mut command = tokio::process::Command::new("/bin/sh");
-    command
-        .args(["-c", line])
-        .env("WHARFIE_NODE_ID", node.id.as_str())
-        .env("WHARFIE_NODE_NAME", node.name())
-        .envs(
-            node.address
-                .map(|it| ("WHARFIE_NODE_ADDRESS", it.ip().to_string())),
-        );
+    // With `-u`, a label that the node lacks fails the command, instead of aiming it at nothing.
+    command.args(["-uc", line]).envs(variables(node));
     external_command::run(command, COMMAND_TIMEOUT).await
+}
+
+/// Returns the variables that describe a node. Labels that would share a variable are left out.
+fn variables(node: &Node) -> BTreeMap<String, &str> {
+    let variable = |key: &str| {
+        let key = key.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
+        format!("WHARFIE_NODE_LABEL_{}", key.to_ascii_uppercase())
+    };
+    let is_unique = |name: &str| {
+        let sharing = node.labels.keys().filter(|key| variable(key) == name);
+        sharing.count() == 1
+    };
+    (node.labels.iter())
+        .map(|(key, value)| (variable(key), value.as_str()))
+        .filter(|(name, _)| is_unique(name))
+        .chain([
+            ("WHARFIE_NODE_ID".to_owned(), node.id.as_str()),
+            ("WHARFIE_NODE_NAME".to_owned(), node.name()),
+        ])
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_command_gets_the_labels_and_nothing_that_the_node_claims() {
+        let mut node = Node::test("one");
+        node.address = Some(([10, 0, 0, 1], 2377).into());
+        let labels = [("ipmi.host", "bmc1"), ("a.b", "1"), ("a-b", "2")];
+        node.labels = labels.map(|(key, value)| (key.into(), value.into())).into();
+        let line = "test $WHARFIE_NODE_NAME/$WHARFIE_NODE_LABEL_IPMI_HOST = one/bmc1";
+        assert_eq!(execute(&node, line).await, Ok(()));
+        for unset in ["WHARFIE_NODE_ADDRESS", "WHARFIE_NODE_LABEL_A_B"] {
+            let error = execute(&node, &format!("true ${unset}")).await.unwrap_err();
+            assert!(error.contains(unset), "{error}");
+        }
+    }
 }
