@@ -24,6 +24,7 @@ pub mod history;
 pub mod host_binding;
 mod network_replacement;
 pub mod node_claims;
+mod node_name;
 pub mod quorum;
 pub mod replacement;
 pub mod restore;

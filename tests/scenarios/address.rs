@@ -3,7 +3,7 @@
 
 use std::fmt::Write as _;
 
-use crate::support::cluster::{Cluster, SeenNode, secs};
+use crate::support::cluster::{Cluster, Role, SeenNode, secs};
 
 /// Returns a service for each host, `at0`, `at1`, …, which responds with its name.
 fn one_on_each(hosts: usize) -> String {
@@ -156,4 +156,86 @@ fn most_managers_move_at_the_same_time_and_an_offline_worker_is_found() {
     agree(&cluster, 0, &[(2, "10.77.0.202")]);
     cluster.start(3);
     settles(&cluster, 0, 2, "10.77.0.202");
+}
+
+#[test]
+fn a_worker_runs_its_containers_in_a_new_subnet_and_can_be_told_where_its_manager_is() {
+    let mut cluster = Cluster::of(1, 1);
+    let stack = one_on_each(2);
+    cluster.host(0).compose("app", &stack, "up -d").succeeds();
+    cluster.kill(0);
+    cluster.power_off(1);
+    cluster.boot(1);
+    readdress(&cluster, 0, "10.77.0.1", "10.77.0.101");
+    readdress(&cluster, 1, "10.77.0.2", "10.77.0.102");
+    cluster.start(1);
+    cluster.within(secs(60), "the container runs without a manager", || {
+        (cluster.pid_of(1, "app-at1-1")).ok_or_else(|| cluster.host(1).agent_log())
+    });
+
+    cluster.start(0);
+    let worker = cluster.host(1);
+    (worker.wharfie("join 10.77.0.102").fails_with(1)).says("no manager of this node's cluster");
+    worker.wharfie("join 10.77.0.101").succeeds();
+    settles(&cluster, 0, 1, "10.77.0.102");
+    talk(&cluster, 0, 0, 1);
+    cluster.host(0).wharfie("-p app down").succeeds();
+}
+
+#[test]
+fn managers_that_have_all_moved_find_each_other_after_one_hint_each() {
+    let mut cluster = Cluster::of(3, 0);
+    for host in 0..3 {
+        cluster.kill(host);
+        let before = cluster.address(host);
+        readdress(&cluster, host, &before, &format!("10.77.0.20{host}"));
+    }
+    for host in 0..3 {
+        cluster.start(host);
+    }
+    for host in 1..3 {
+        cluster.host(host).wharfie("join 10.77.0.200").succeeds();
+    }
+    agree(&cluster, 2, &[(0, "10.77.0.200"), (1, "10.77.0.201")]);
+}
+
+#[test]
+fn a_node_keeps_the_unique_name_that_it_got_when_it_joined() {
+    let mut cluster = Cluster::hosts(2);
+    cluster.host(1).shell("hostname node0").succeeds();
+    cluster.start(0);
+    cluster.start(1);
+    (cluster.host(1).wharfie("join 10.77.0.1").fails_with(1)).says("needs a token");
+    cluster.init(0).succeeds();
+    (cluster.join(1, 0, Role::Worker).succeeds()).says("the node is named node0-2");
+    let has_names = |cluster: &Cluster, expected: [&str; 2]| {
+        cluster.within(secs(60), "the nodes are ready", || {
+            let nodes = cluster.nodes_seen_by(0)?;
+            let is_ready =
+                |name| (nodes.iter()).any(|it| it.hostname == name && it.status == "Ready");
+            (expected.into_iter().all(is_ready))
+                .then_some(())
+                .ok_or_else(|| format!("{nodes:?}"))
+        });
+    };
+    has_names(&cluster, ["node0", "node0-2"]);
+    let process = format!("cat /proc/{}/comm", cluster.host(1).agent_pid());
+    assert_eq!(cluster.host(1).shell(&process).stdout, "wharfie\n");
+
+    let rename = |name| {
+        cluster
+            .host(0)
+            .wharfie(&format!("node update --name {name} node0-2"))
+    };
+    rename("NODE0").fails_with(1).says("already in use");
+    rename("db").succeeds();
+    cluster.kill(1);
+    cluster.within(secs(60), "the worker is down", || {
+        let nodes = cluster.nodes_seen_by(0)?;
+        (nodes.iter().any(|it| it.status == "Down"))
+            .then_some(())
+            .ok_or_else(|| format!("{nodes:?}"))
+    });
+    cluster.start(1);
+    has_names(&cluster, ["node0", "db"]);
 }

@@ -22,7 +22,7 @@ use wharfie_model::node::{
 use super::command::{ClusterUpdate, Force, IngressNodes, NodeUpdate, Reply};
 use super::fencing;
 use super::node_claims::{address_holder, key_holder};
-use super::resource;
+use super::{node_name, resource};
 use crate::control_plane::error::{CommandError, NodeBusyReason};
 use crate::raft::membership::keeps_quorum_without;
 use crate::raft::raft_id;
@@ -43,12 +43,12 @@ pub(super) struct JoiningNode {
     pub(super) availability: Availability,
 }
 
-/// Updates a node's description when it starts. The very first node creates the state; all others
+/// Updates a node's description when it starts, except for its [name](node_name) in a cluster. The very first node creates the state; all others
 /// must join.
 pub(super) fn register_node(
     draft: &mut Draft<'_>,
     id: NodeId,
-    description: NodeDescription,
+    mut description: NodeDescription,
 ) -> Result<Reply, CommandError> {
     let known = draft.state().nodes.get(&id);
     let is_unknown = known.is_none() && !draft.state().nodes.is_empty();
@@ -59,6 +59,9 @@ pub(super) fn register_node(
     // Most registrations repeat the key.
     if known.is_none_or(|known| known.description.wireguard_key != description.wireguard_key) {
         check_key(draft.state(), &id, &description)?;
+    }
+    if let Some(known) = known.filter(|_| draft.state().cluster.is_some()) {
+        description.hostname.clone_from(&known.description.hostname);
     }
     let mut node = match known {
         Some(known) => (**known).clone(),
@@ -112,6 +115,7 @@ pub(super) fn init(
     node.address = Some(address);
     node.public_key = public_key;
     node.role = Role::Manager;
+    node.description.hostname = node_name::choose(draft.state(), &node.id, node.name());
     set(draft, node);
     cluster.created = draft.now;
     draft.push(Change::SetCluster(Arc::new(cluster)));
@@ -149,7 +153,10 @@ pub(super) fn join(
         availability: joining.availability,
         address: Some(joining.address),
         public_key: joining.public_key,
-        description: joining.description,
+        description: NodeDescription {
+            hostname: node_name::choose(draft.state(), &id, &joining.description.hostname),
+            ..joining.description
+        },
         status: NodeStatus::Down,
         status_reason: NOT_CONNECTED.to_owned(),
         ..new_node(id, draft)
@@ -171,6 +178,14 @@ pub(super) fn update(
     let mut node = (**find_node(draft.state(), node)?).clone();
     if update.role == Some(Role::Worker) && node.role == Role::Manager {
         check_quorum_without(draft, &node)?;
+    }
+    if let Some(name) = &update.name {
+        // A standalone host follows its hostname.
+        if draft.state().cluster.is_none() {
+            return Err(CommandError::NoCluster);
+        }
+        node_name::check(draft.state(), &node.id, name)?;
+        node.description.hostname.clone_from(name);
     }
     node.role = update.role.unwrap_or(node.role);
     node.availability = update.availability.unwrap_or(node.availability);

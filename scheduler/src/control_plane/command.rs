@@ -474,6 +474,8 @@ pub enum CopyStep {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct NodeUpdate {
+    /// The name that lists show as the hostname, and that `node.hostname` matches in constraints.
+    pub name: Option<String>,
     pub availability: Option<Availability>,
     pub role: Option<Role>,
     pub set_labels: BTreeMap<String, String>,

@@ -143,6 +143,12 @@ pub enum CommandError {
     NoIngressNode { label: String },
     #[error("label name `{label}` is invalid: it must not be empty or start with a space")]
     InvalidLabel { label: String },
+    #[error(
+        "node name {name:?} is invalid: it must start with a letter or a digit, and have at most 64 letters, digits, `-`, `.` and `_`"
+    )]
+    InvalidNodeName { name: String },
+    #[error("node name `{name}` is already in use")]
+    NodeNameTaken { name: String },
 
     #[error("services depend on each other: {0}")]
     Cycle(Cycle),
@@ -580,6 +586,8 @@ impl CommandError {
             | Self::NodeExists { .. }
             | Self::NodeKeyTaken { .. }
             | Self::InvalidLabel { .. }
+            | Self::InvalidNodeName { .. }
+            | Self::NodeNameTaken { .. }
             | Self::Cycle(_)
             | Self::NameTaken { .. }
             | Self::RouteTaken { .. }

@@ -7,7 +7,8 @@
 //! | description | join, session | printable and bounded; the WireGuard key belongs to one node ([`key_holder`]) |
 //! | task status | session | bounded; [`observe`](crate::reconcile::observe) accepts statuses only for the node's own tasks |
 //!
-//! Hostnames, engine labels and resources cannot be verified, and are taken as reported.
+//! Engine labels and resources cannot be verified, and are taken as reported. The hostname only proposes the
+//! node's [name](super::node_name).
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;

@@ -32,6 +32,7 @@ const RESTORED: &str = "restored from a backup";
 /// The properties in which the new host differs from the lost one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NewHost {
+    pub hostname: String,
     /// `None` without a cluster.
     pub address: Option<SocketAddr>,
     /// As in [`Node::public_key`](wharfie_model::node::Node::public_key).
@@ -90,6 +91,7 @@ pub fn restore(
     };
     let former = row.clone();
     let mut row = (**row).clone();
+    row.description.hostname = super::node_name::choose(&state, node, &host.hostname);
     row.address = host.address;
     row.public_key = host.public_key;
     row.role = Role::Manager;

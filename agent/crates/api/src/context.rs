@@ -85,6 +85,14 @@ impl Context {
         self.manager.state()
     }
 
+    /// Returns this node's name in its cluster. A worker knows only its hostname.
+    pub(crate) fn node_name(&self) -> String {
+        let state = self.state();
+        let row = state.nodes.get(&self.node);
+        row.map_or(self.description.hostname.as_str(), |row| row.name())
+            .to_owned()
+    }
+
     /// Returns a receiver for the latest state and every later one.
     pub(crate) fn watch(&self) -> watch::Receiver<Arc<State>> {
         self.manager.states()

@@ -44,6 +44,10 @@ pub enum ClusterError {
     InvalidAddress { text: String, reason: &'static str },
     #[error("no manager was specified")]
     NoManagerGiven,
+    #[error("this node is not part of a cluster, and needs a token to join one")]
+    NoToken,
+    #[error("no manager of this node's cluster responds at {}", list(.addresses))]
+    NoKnownManager { addresses: Vec<SocketAddr> },
     #[error("cannot resolve `{host}`")]
     Lookup { host: String, source: io::Error },
     #[error("this host has no address that other nodes can reach")]
@@ -87,8 +91,10 @@ impl ClusterError {
     pub fn hint(&self) -> Option<String> {
         match self {
             Self::AlreadyMember { .. } => {
-                Some("Leave that cluster first with `wharfie leave` (`--force` for a manager).".into())
+                Some("Leave that cluster first with `wharfie leave` (`--force` for a manager). If its managers have only moved, run `wharfie join ADDRESS` without a token instead.".into())
             }
+            Self::NoToken => Some("Add the `--token` that `wharfie cluster join-token worker` prints on a manager.".into()),
+            Self::NoKnownManager { .. } => Some("Name a running manager that this node has known before, and check that its port is open.".into()),
             Self::Rootless => Some("Run the nodes of a cluster as root. With `userns-remap`, their containers do not run as the host's root.".into()),
             Self::NotMember => Some(
                 "Create a cluster with `wharfie cluster init`, or join one with `wharfie join`."

@@ -122,6 +122,9 @@ pub(super) struct IssuedCertificate {
     pub(super) managers: Vec<(NodeId, SocketAddr)>,
     /// The address of the node.
     pub(super) address: SocketAddr,
+    /// The name of the node, if the manager has its row.
+    #[serde(default)]
+    pub(super) name: Option<String>,
 }
 
 /// Only the leader accepts nodes.
@@ -655,6 +658,7 @@ fn issue_certificate(
             Rejection::new(StatusCode::INTERNAL_SERVER_ERROR, message)
         })?;
     Ok(IssuedCertificate {
+        name: (manager.state().nodes.get(subject.node)).map(|row| row.name().to_owned()),
         certificate,
         trusted_cas: ca.trusted(),
         state_version: (cluster.epoch, version),

@@ -440,6 +440,7 @@ impl Membership {
             cluster: identity.certificate.cluster.clone(),
             node: self.node.clone(),
             role: identity.role(),
+            renamed_to: (issued.name).filter(|name| *name != self.description.hostname),
         })
     }
 

@@ -110,6 +110,7 @@ impl Membership {
         let devices = volumes.filter_map(|volume| Some(volume.spec.host_device()?.to_owned()));
         let paths = paths.chain(devices);
         let mut host = NewHost {
+            hostname: self.description.hostname.clone(),
             paths: paths.filter(|path| host_paths::has_files(path)).collect(),
             ..NewHost::default()
         };

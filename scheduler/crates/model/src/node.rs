@@ -15,6 +15,7 @@ use super::time::Timestamp;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeDescription {
+    /// In the row of a cluster's node, this is the name that the cluster has given it, whatever the node reports later.
     pub hostname: String,
     /// Go's name of the architecture, e.g. `amd64`.
     pub architecture: String,

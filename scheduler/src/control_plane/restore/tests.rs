@@ -6,6 +6,7 @@ use crate::control_plane::tests::world::{World, node};
 
 fn new_host() -> NewHost {
     NewHost {
+        hostname: "new".to_owned(),
         address: "192.0.2.7:2377".parse().ok(),
         public_key: "new".to_owned(),
         paths: BTreeSet::new(),

@@ -62,6 +62,7 @@ pub struct Tokens {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct JoinRequest {
+    /// Empty for a member of the cluster that only has to learn the new addresses of its managers.
     pub token: String,
     /// Managers, `host` or `host:port`.
     pub managers: Vec<String>,
@@ -78,6 +79,9 @@ pub struct JoinResponse {
     pub cluster: String,
     pub node: NodeId,
     pub role: Role,
+    /// The node's name, if the cluster could not use the hostname, because it is taken or not valid.
+    #[serde(default)]
+    pub renamed_to: Option<String>,
 }
 
 /// `POST /x/cluster/leave`

@@ -165,7 +165,7 @@ impl AlertSender<'_> {
     }
 
     async fn send(&self, notification: &Notification) -> Result<(), DeliveryError> {
-        let sender = &self.context.description.hostname;
+        let sender = &self.context.node_name();
         let message = format::message(self.format, notification, sender)?;
         self.client.post(message).await
     }

@@ -29,7 +29,7 @@ pub(super) async fn test(context: &Context) -> ApiResult<Json<Vec<AlertTest>>> {
     let results = join_all(webhooks.map(|webhook| test_webhook(context, webhook))).await;
     let results = Vec::from_iter(results.into_iter().flatten());
     if results.is_empty() {
-        let node = &context.description.hostname;
+        let node = &context.node_name();
         let hint = "Add `webhooks: [{url: URL, alerts: ntfy}]` to the agent's settings, and restart the agent.";
         return Err(EngineError::Hinted {
             status: StatusCode::CONFLICT,
@@ -48,7 +48,7 @@ async fn test_webhook(context: &Context, webhook: &Webhook) -> Option<AlertTest>
     let receiver = webhook.receiver_id()?;
     let (host, sent) = match WebhookClient::new(webhook) {
         Ok(client) => {
-            let sent = send(&client, format, &context.description.hostname).await;
+            let sent = send(&client, format, &context.node_name()).await;
             (client.host().to_owned(), sent)
         }
         Err(error) => (String::new(), Err(error)),

@@ -175,7 +175,12 @@ async fn join(
     mut request: JsonRequest<JoinRequest>,
 ) -> ApiResult<Json<JoinResponse>> {
     let body: JoinRequest = request.json().await?;
-    let joined = context.membership.join(&context.manager, &body).await?;
+    let (membership, manager) = (&context.membership, &context.manager);
+    let joined = if body.token.is_empty() {
+        membership.reconnect(manager, &body.managers).await?
+    } else {
+        membership.join(manager, &body).await?
+    };
     Ok(Json(joined))
 }
 
@@ -297,10 +302,11 @@ async fn update(
     if update.role == Some(Role::Manager) {
         require_cluster(context)?;
     }
+    let name = update.name.clone().unwrap_or_else(|| node.clone());
     context
         .command(Command::UpdateNode { node, update })
         .await?;
-    Ok(Json(node_view(context, name)?))
+    Ok(Json(node_view(context, &name)?))
 }
 
 pub(crate) async fn remove(
@@ -349,6 +355,7 @@ impl From<ClusterError> for EngineError {
             | ClusterError::AmbiguousAddress { .. }
             | ClusterError::NoUsableAddress
             | ClusterError::NoManagerGiven
+            | ClusterError::NoToken
             | ClusterError::IncompleteCa
             | ClusterError::Identity(IdentityError::Certificate { .. } | IdentityError::Key)
             | ClusterError::Token(_) => StatusCode::BAD_REQUEST,
@@ -359,6 +366,7 @@ impl From<ClusterError> for EngineError {
             | ClusterError::HasPlugin { .. }
             | ClusterError::HasSource { .. }
             | ClusterError::NotEmpty { .. }
+            | ClusterError::NoKnownManager { .. }
             | ClusterError::Peer(_) => StatusCode::CONFLICT,
             // This status lets a client repeat any request on a new connection (RFC 9110, section 15.5.20).
             ClusterError::Restarting => StatusCode::MISDIRECTED_REQUEST,

@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use clap::builder::NonEmptyStringValueParser;
 use hyper::{Method, StatusCode};
 use scheduler::control_plane::command::Force;
 use wharfie_api_types::x::cluster::{ClusterInfo, JoinRequest, JoinResponse, LeaveRequest};
@@ -27,20 +28,20 @@ const MAX_LEAVE_RETRIES: u32 = 3;
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// Join token, as printed by `wharfie cluster join-token`; determines the node's
-    /// role
-    #[arg(long)]
-    token: String,
+    /// role. Omit it to tell a member of the cluster where its managers have moved
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+    token: Option<String>,
     /// Manager address, as HOST or HOST:PORT; if it does not respond, the next one is tried
     #[arg(required = true, value_name = "ADDRESS")]
     managers: Vec<String>,
     /// Advertised address [default: the local address used to reach the manager]
-    #[arg(long, value_name = "ADDRESS")]
+    #[arg(long, value_name = "ADDRESS", requires = "token")]
     advertise_addr: Option<String>,
     /// Address to listen on for other nodes [default: 0.0.0.0:2377]
-    #[arg(long, value_name = "ADDRESS")]
+    #[arg(long, value_name = "ADDRESS", requires = "token")]
     listen_addr: Option<String>,
     /// Availability of the node
-    #[arg(long, value_enum, default_value = "active")]
+    #[arg(long, value_enum, default_value = "active", requires = "token")]
     availability: AvailabilityArg,
 }
 
@@ -49,7 +50,7 @@ impl Args {
         context.require_one_host("join")?;
         let client = context.node().await?;
         let request = JoinRequest {
-            token: self.token,
+            token: self.token.unwrap_or_default(),
             managers: self.managers,
             listen: self.listen_addr,
             advertise: self.advertise_addr,
@@ -58,6 +59,11 @@ impl Args {
         let joined: JoinResponse = client
             .send_json(Method::POST, "/x/cluster/join", &request)
             .await?;
+        if request.token.is_empty() {
+            output::line("This node has found a manager, and is reconnecting.");
+            return Ok(ExitCode::SUCCESS);
+        }
+        warn_about_name(&joined);
         wait_until(&client, |info| info.id == joined.cluster).await?;
         let role = joined.role;
         if role == Role::Manager {
@@ -65,6 +71,16 @@ impl Args {
         }
         output::line(format!("This node joined the cluster as a {role}."));
         Ok(ExitCode::SUCCESS)
+    }
+}
+
+/// Tells the user if a new node has another name than its host.
+pub(super) fn warn_about_name(joined: &JoinResponse) {
+    if let Some(name) = &joined.renamed_to {
+        output::note(format!(
+            "warning: the node is named {name}, because its hostname is already in use or not valid. \
+             To rename it, run `wharfie node update --name NAME {name}` on a manager."
+        ));
     }
 }
 

@@ -62,6 +62,9 @@ enum Command {
         /// Availability of the node; `drain` also moves its containers to other nodes
         #[arg(long, value_enum)]
         availability: Option<AvailabilityArg>,
+        /// Name of the node, which `node.hostname` matches in constraints
+        #[arg(long)]
+        name: Option<String>,
         /// Role of the node
         #[arg(long, value_enum)]
         role: Option<RoleArg>,
@@ -125,22 +128,24 @@ impl Args {
             }
             Command::Update {
                 availability,
+                name,
                 role,
                 label_add,
                 label_rm,
                 node,
             } => {
                 let update = NodeUpdate {
+                    name,
                     availability: availability.map(Into::into),
                     role: role.map(Into::into),
                     set_labels: labels(&label_add)?,
                     remove_labels: label_rm.into_iter().collect(),
                     ..NodeUpdate::default()
                 };
-                update_node(&client, &node, &update).await?;
+                let updated = update_node(&client, &node, &update).await?;
                 output::line(&node);
                 if update.availability == Some(Availability::Drain) {
-                    drain::warn_about_budget(&client, &node).await?;
+                    drain::warn_about_budget(&client, &updated.hostname).await?;
                 }
                 warn_about_cluster(&client).await;
                 Ok(ExitCode::SUCCESS)

@@ -114,7 +114,7 @@ fn changes(current: &NodeSpec, wanted: NodeSpec) -> Result<NodeUpdate, EngineErr
             .filter(|(label, value)| current.labels.get(label) != Some(value))
             .collect(),
         remove_labels: removed,
-        down_after_millis: None,
+        ..NodeUpdate::default()
     })
 }
 

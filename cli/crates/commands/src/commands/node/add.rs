@@ -19,6 +19,7 @@ use wharfie_output as output;
 
 use super::vote::wait_for_vote;
 use crate::commands::CommandResult;
+use crate::commands::join::warn_about_name;
 use crate::contexts::ContextStore;
 use crate::error::CliError;
 use crate::hosts::{self, Host, Programs, ReleaseArgs, Setup, ports, undo_on_failure};
@@ -180,6 +181,7 @@ impl Addition<'_> {
         let client = host.client(self.context);
         let join = client.send_json(Method::POST, "/x/cluster/join", &request);
         let joined: JoinResponse = setup.commit_with(join).await?;
+        warn_about_name(&joined);
         let node = joined.node.as_str();
         self.wait_until_ready(host, node).await?;
         if role == Role::Manager {
