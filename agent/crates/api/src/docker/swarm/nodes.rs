@@ -253,7 +253,7 @@ mod tests {
             role: None,
             set_labels: spec("zone=b new=1", "", "").labels,
             remove_labels: BTreeSet::from(["disk".to_owned()]),
-            down_after_millis: None,
+            ..NodeUpdate::default()
         };
         assert_eq!(update, expected);
         assert_eq!(
