@@ -148,18 +148,12 @@ impl RouteTable {
         if is_plain(path) || !self.has_paths(host) {
             return Ok(route);
         }
-        // Some programs read `//HOST/PATH` as an address.
-        let after_host = path
-            .strip_prefix("//")
-            .and_then(|rest| Some(rest.split_once('/')?.1));
-        for reading in std::iter::once(path).chain(after_host) {
-            let reading = plain_path(reading)?;
-            let other = self.route(host, &reading);
-            if other.map(Arc::as_ptr) != route.map(Arc::as_ptr)
-                || self.evades_by_case(host, &reading, route)
-            {
-                return Err(AmbiguousPath);
-            }
+        let reading = plain_path(path)?;
+        let other = self.route(host, &reading);
+        if other.map(Arc::as_ptr) != route.map(Arc::as_ptr)
+            || self.evades_by_case(host, &reading, route)
+        {
+            return Err(AmbiguousPath);
         }
         Ok(route)
     }
@@ -274,7 +268,7 @@ fn is_plain(path: &str) -> bool {
 /// without parameters (`;…`), empty segments and `.`.
 ///
 /// A `..` is rejected, because servers differ in what they consider a segment, and therefore in
-/// what it removes.
+/// what it removes. So is a leading `//`, after which some programs expect a host.
 ///
 /// Source: RFC 3986, sections 3.3 and 5.2.4.
 fn plain_path(path: &str) -> Result<String, AmbiguousPath> {
@@ -284,7 +278,7 @@ fn plain_path(path: &str) -> Result<String, AmbiguousPath> {
         decoded = decode(&decoded);
     }
     let text = String::from_utf8_lossy(&decoded).replace('\\', "/");
-    if text.split(['/', ';', '\0']).any(|part| part == "..") {
+    if text.starts_with("//") || text.split(['/', ';', '\0']).any(|part| part == "..") {
         return Err(AmbiguousPath);
     }
     // For some servers the path ends there.
@@ -417,6 +411,11 @@ mod tests {
             "/x/..;/admin",
             "/x/%252e%252e/admin",
             "//a.test/admin",
+            "///h/admin",
+            "/\\h/admin",
+            "/\\/h\\admin",
+            "/%2fh/admin",
+            "/%5Ch/admin",
             "/admin%00",
             "/admin%+0",
             "//admin/users",
