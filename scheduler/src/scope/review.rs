@@ -187,6 +187,12 @@ impl<'a> Review<'a> {
         }
     }
 
+    /// Returns whether the stack has a service with this name, or is about to.
+    pub(super) fn has_service(&self, name: &str) -> bool {
+        self.declared.services.contains_key(name)
+            || self.state.service_named(&self.scope.stack, name).is_some()
+    }
+
     pub(super) fn owner(&self, kind: Kind, name: &str) -> Owner {
         let state = self.state;
         let stack = match kind {

@@ -35,15 +35,27 @@ pub(super) fn review(review: &mut Review<'_>, route: &HttpRoute) {
     for name in route.secrets() {
         review.uses(Kind::Secret, name);
     }
-    // The ingress would send requests from the host's network.
-    if let Some(ForwardAuth {
+    if let Some(server) = forward_auth {
+        auth_server(review, server);
+    }
+}
+
+fn auth_server(review: &mut Review<'_>, server: &ForwardAuth) {
+    let ForwardAuth {
         url,
-        service: None,
+        service,
         headers: _,
-    }) = forward_auth
-    {
-        let what = format!("`forward_auth` to {}", url.host);
-        review.require(what, GrantKind::Fetch.of(&url.host));
+    } = server;
+    match service {
+        Some(name) if review.has_service(name) => {}
+        Some(name) => review.forbid(format!(
+            "`forward_auth` to `{name}`, which is not a service of the stack"
+        )),
+        // The ingress would send requests from the host's network.
+        None => {
+            let what = format!("`forward_auth` to {}", url.host);
+            review.require(what, GrantKind::Fetch.of(&url.host));
+        }
     }
 }
 

@@ -91,6 +91,20 @@ fn routing(host: &str, path: &str) -> Value {
 }
 
 #[test]
+fn forward_auth_names_only_a_service_of_the_stack() {
+    let mut world = World::new();
+    world.command(deploy(stack("shop_db", "api v1"))).unwrap();
+    for (name, expected) in [("db_api", "never"), ("api", "never"), ("web", "")] {
+        let url = json!({"is_https": false, "host": name, "port": null, "path": "/"});
+        let mut patch = routing("shop.test", "/");
+        patch["services"]["web"]["routes"][0]["rules"] =
+            json!({"forward_auth": {"url": url, "service": name, "headers": []}});
+        let command = deploy(patched("shop", patch));
+        assert_eq!(missing(&mut world, "domain=shop.test", command), expected);
+    }
+}
+
+#[test]
 #[rustfmt::skip]
 fn each_way_to_the_host_needs_its_grant() {
     check(container(json!({"cap_drop": ["ALL"], "cap_add": ["cap_chown"], "oom_score_adj": 5})), "");

@@ -155,7 +155,7 @@ async fn ask(
     let is_loop = question.headers.contains_key(LOOP_MARK)
         || leads_to_forward_auth(&server.settings.url, &services.table.borrow());
     let response = match &server.settings.service {
-        Some(name) => ask_service(server, &format!("{stack}_{name}"), question, services).await?,
+        Some(name) => ask_service(server, stack, name, question, services).await?,
         None if is_loop => return Err("the URL's own route has `forward_auth`".to_owned()),
         None => ask_outside(server, question).await?,
     };
@@ -191,15 +191,16 @@ fn leads_to_forward_auth(url: &HttpUrl, table: &RouteTable) -> bool {
 /// Sends the request to the containers of one of the service's routes, past that route's rules.
 async fn ask_service(
     server: &AuthServer,
+    stack: &str,
     service: &str,
     parts: request::Parts,
     services: Services<'_>,
 ) -> Result<Response<ContainerBody>, String> {
     let url = &server.settings.url;
     let (port, authority) = (url.port_or_default(), url.authority());
-    let no_route = || format!("{service} has no route to port {port}");
+    let no_route = || format!("{stack}_{service} has no route to port {port}");
     let table = services.table.borrow().clone();
-    let (host, route) = table.route_to(service, port).ok_or_else(no_route)?;
+    let (host, route) = table.route_to(stack, service, port).ok_or_else(no_route)?;
     // Keeps a service awake that scales to zero.
     let _flight = route.enter();
     let request = Outgoing {
@@ -213,11 +214,12 @@ async fn ask_service(
         rules: route.rules.as_ref(),
     };
     let (response, backend) = services.clients.send(&request).await;
-    let response = response.map_err(|_| format!("no container of {service} responds"))?;
+    let response = response.map_err(|_| format!("no container of {stack}_{service} responds"))?;
     // The route may have changed while the request waited for a container.
     let table = services.table.borrow().clone();
     let current = table.route(host, route.path());
-    if backend.is_none_or(|it| it.port() != port) || current.is_none_or(|it| it.service != service)
+    if backend.is_none_or(|it| it.port() != port)
+        || current.is_none_or(|it| !it.leads_to(stack, service))
     {
         return Err(no_route());
     }

@@ -245,6 +245,12 @@ impl Route {
         (stack, service.unwrap_or(&self.service))
     }
 
+    /// Returns whether the route leads to this service. Joined names would not do: `shop` and `db_api`
+    /// are not `shop_db` and `api`.
+    pub(super) fn leads_to(&self, stack: &str, service: &str) -> bool {
+        self.stack.is_some() && self.names() == (stack, service)
+    }
+
     fn contains(&self, path: &str) -> bool {
         let rest = path.strip_prefix(self.path.trim_end_matches('/'));
         rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))

@@ -287,6 +287,20 @@ async fn the_auth_service_decides_and_a_failure_refuses() {
 }
 
 #[tokio::test]
+async fn an_auth_service_is_never_one_of_another_stack() {
+    let (web, api) = (container().await, container().await);
+    let rule =
+        json!({"url": url("db_api", Some(api.port()), "/"), "service": "db_api", "headers": []});
+    let protected = route("web/", &[web], json!({"forward_auth": rule}));
+    let mut namesake = route("db_api/", &[api], Value::Null);
+    for (stack, status) in [("s", 200), ("s_db", 503)] {
+        namesake["stack"] = json!(stack);
+        let site = Site::new(&[protected.clone(), namesake.clone()]);
+        site.get("/", &[]).await.is(status);
+    }
+}
+
+#[tokio::test]
 async fn a_route_cannot_be_its_own_auth_server() {
     let rule = json!({"url": url("web", None, "/verify?a"), "headers": []});
     let site = Site::new(&[route("web/", &[], json!({"forward_auth": rule}))]);

@@ -46,9 +46,10 @@ impl RouteTable {
     }
 
     /// Returns a route to a service's port, with its domain. A route without containers may turn out to be one.
-    pub(crate) fn route_to(&self, service: &str, port: u16) -> Option<(&str, &Route)> {
+    pub(crate) fn route_to(&self, stack: &str, service: &str, port: u16) -> Option<(&str, &Route)> {
         let mut routes = self.all();
-        routes.retain(|(_, it)| it.service == service && !it.has(|it| !it.forwards_requests()));
+        routes
+            .retain(|(_, it)| it.leads_to(stack, service) && !it.has(|it| !it.forwards_requests()));
         let has_port = |route: &Route| {
             let mut backends = route.pools().flat_map(|pool| &pool.backends);
             backends.all(|it| it.address.port() == port)
