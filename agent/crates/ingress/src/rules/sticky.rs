@@ -10,6 +10,7 @@ use http::header::{COOKIE, HeaderMap, HeaderValue};
 use wharfie_model::cluster::Secret;
 
 use crate::backend::{Backend, Pool};
+use crate::ejection::Failure;
 
 /// In hexadecimal digits.
 const TOKEN_LEN: usize = 24;
@@ -28,7 +29,8 @@ impl Sticky {
         }
     }
 
-    /// Returns the container that a request's cookie stands for, unless it is ejected or unreachable.
+    /// Returns the container that a request's cookie stands for, unless it cannot be reached. Its errors
+    /// move no session, because another client can cause them.
     pub(crate) fn backend(&self, headers: &HeaderMap, pool: &Pool) -> Option<Arc<Backend>> {
         let tokens = self.tokens(headers);
         if tokens.is_empty() {
@@ -40,7 +42,7 @@ impl Sticky {
             tokens.iter().position(|token| *token == own.as_bytes())
         };
         let (_, named) = (pool.backends.iter())
-            .filter(|it| it.ejected_for().is_none() && !it.is_unreachable())
+            .filter(|it| it.ejected_for() != Some(Failure::Connect) && !it.is_unreachable())
             .filter_map(|it| Some((rank(it.address)?, it)))
             .min_by_key(|(rank, _)| *rank)?;
         Some(named.admit())
@@ -83,7 +85,6 @@ impl Sticky {
 mod tests {
     use super::*;
     use crate::backend::Backends;
-    use crate::ejection::Failure;
 
     #[test]
     fn a_cookie_works_on_every_node_until_its_container_fails() {
@@ -105,6 +106,10 @@ mod tests {
         };
         assert_eq!(chosen("key"), Some(addresses[1]));
         assert_eq!(chosen("other key"), None);
+        (0..5).for_each(|_| pool.backends[1].record_failure(Failure::Response));
+        assert_eq!(pool.backends[1].ejected_for(), Some(Failure::Response));
+        assert_eq!(chosen("key"), Some(addresses[1]));
+        pool.backends[1].record_success();
         pool.backends[1].record_failure(Failure::Connect);
         assert_eq!(chosen("key"), None);
     }
