@@ -186,6 +186,7 @@ impl AssignmentInputs {
     fn http(&self) -> HttpIngress {
         let services = self.shared.ingress_services.values();
         http::ingress(
+            &self.state,
             services.map(|service| &**service),
             &self.shared.certificates,
         )

@@ -198,6 +198,71 @@ fn a_trusted_load_balancer_names_its_clients_with_the_proxy_protocol() {
 }
 
 #[test]
+fn a_container_is_a_trusted_proxy_only_if_its_service_is_named() {
+    let mut cluster = Cluster::hosts(2);
+    for index in 0..2 {
+        let host = cluster.host_mut(index);
+        let path = host.path("agent.yaml");
+        fs::write(&path, "trusted-proxies: [0.0.0.0/0, service:app/edge]").unwrap();
+        host.options
+            .push(format!("--config-file={}", path.display()));
+        host.start_agent();
+        host.import("busybox", "busybox:1.35", &[]);
+    }
+    cluster.found(1);
+    let (first, second) = (cluster.host(0), cluster.host(1));
+    let on = |role: &str| format!("deploy: {{placement: {{constraints: [node.role == {role}]}}}}");
+    let (manager, worker) = (on("manager"), on("worker"));
+    let file = format!(
+        "services:
+  web:
+    {WEB}
+    {manager}
+    x-wharfie: {{ingress: {{host: web.test, port: 80, source_ranges: [192.0.2.7, 127.0.0.1]}}}}
+  edge:
+    {WEB}
+    {manager}
+  far:
+    {WEB}
+    {worker}
+"
+    );
+    first.compose("app", &file, "up -d --wait").succeeds();
+    let ask = |client: &str| {
+        let headers = format!("--header Host:web.test --header X-Forwarded-For:{client}");
+        format!("wget -q -O- {headers} http://{}/", cluster.address(0))
+    };
+    let from_outside = |client| cluster.switch().shell(&format!("busybox {}", ask(client)));
+    from_outside("192.0.2.7").succeeds();
+    from_outside("127.0.0.1").says(" 403 ");
+    first.exec("app", "edge", &ask("192.0.2.7")).succeeds();
+    for service in ["web", "far"] {
+        first.exec("app", service, &ask("192.0.2.7")).says(" 403 ");
+    }
+
+    // Containers can also be masqueraded as an address that their node does not advertise.
+    let own = "10.77.0.102";
+    second
+        .shell(&format!("ip addr add {own}/24 dev cable0"))
+        .succeeds();
+    cluster.kill(1);
+    cluster.start(1);
+    eventually("the manager knows the address", || {
+        let headers = "-H Host:web.test -H X-Forwarded-For:192.0.2.7";
+        let line = format!(
+            "curl -si --interface {own} {headers} {}",
+            cluster.address(0)
+        );
+        let ran = cluster.host(1).shell(&line);
+        ran.stdout
+            .contains(" 403 ")
+            .then_some(())
+            .ok_or(ran.to_string())
+    });
+    cluster.host(0).wharfie("-p app down -t0").succeeds();
+}
+
+#[test]
 fn tls_is_passed_through_by_name_and_terminated_for_other_names() {
     let host = Host::new();
     host.import("python", "python", &[]);

@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use wharfie_host::plugins;
 use wharfie_ingress::IngressProcess;
-use wharfie_model::assignment::HttpIngress;
+use wharfie_model::assignment::Assignment;
 use wharfie_model::id::ContainerId;
 use wharfie_network::{Instance, Networks, NetworksConfig, networkd};
 use wharfie_runtime::{Containers, Phase};
@@ -113,7 +113,7 @@ async fn remove_networks(config: &DaemonConfig) -> Result<(), RunError> {
     )
     .map_err(own_program)?;
     // Without domains, the ingress process exits. Usually none is running.
-    let _ = ingress.apply(&HttpIngress::default()).await;
+    let _ = ingress.apply(&Assignment::default()).await;
     let networks = Networks::open(NetworksConfig {
         instance: Instance::of_root(&config.data_root),
         state_dir: config.exec_root.join("network"),

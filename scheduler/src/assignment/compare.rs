@@ -5,7 +5,7 @@
 //! | tasks | their nodes |
 //! | service rows, and containers that share something with other containers | the nodes of their tasks |
 //! | DNS records, virtual IPs and endpoints of a network | the nodes on the network |
-//! | ingress ports | all |
+//! | ingress ports, domains, and the addresses of nodes | all |
 //!
 //! The cost is proportional to the changes, not to the number of tasks on a node. If a change
 //! cannot be ruled out cheaply, the node gets a new assignment: resending an identical one is
@@ -18,6 +18,7 @@ use wharfie_model::id::{NetworkId, NodeId, ServiceId, TaskId};
 use wharfie_model::service::{Service, ServiceSpec};
 use wharfie_model::task::Task;
 
+use super::http::addresses_of;
 use super::overlay::is_ingress_node;
 use super::{AssignmentInputs, contents, epoch, is_drained, is_handed_over, login, spec_of};
 use crate::assignment::ingress::ServiceParts;
@@ -88,6 +89,20 @@ impl<'a> Comparison<'a> {
                 || is_drained(&before.state, id) != is_drained(&after.state, id)
                 || before.shared.volumes.get(id) != after.shared.volumes.get(id)
         });
+    }
+
+    /// Compares the addresses of these nodes, which the HTTP ingress needs.
+    pub(super) fn node_addresses(&mut self, ids: &BTreeSet<NodeId>) {
+        let (before, after) = (&self.before.state, &self.after.state);
+        let is_same = |id| match (before.nodes.get(id), after.nodes.get(id)) {
+            (Some(old), Some(new)) => addresses_of(old).eq(addresses_of(new)),
+            (old, new) => old.is_none() && new.is_none(),
+        };
+        let has_changed = before.nodes.len() != after.nodes.len() || !ids.iter().all(is_same);
+        let mut services = self.after.shared.ingress_services.values();
+        if has_changed && services.any(|service| !service.routes().is_empty()) {
+            self.changed.extend(after.nodes.keys().cloned());
+        }
     }
 
     fn mark_changed<'i>(

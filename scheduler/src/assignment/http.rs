@@ -1,18 +1,20 @@
 //! The nodes' HTTP ingress: domains with their backend containers, certificates, and challenges.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use wharfie_model::assignment::{AssignedCertificate, AssignedRoute, HttpIngress, HttpsPolicy};
 use wharfie_model::cluster::Secret;
 use wharfie_model::http_route::{ChallengeKind, HostCertificate, HttpRoute, RouteTls};
+use wharfie_model::node::Node;
 use wharfie_model::service::Service;
 
 use super::published::IngressService;
 use crate::state::State;
 
 pub(super) fn ingress<'a>(
+    state: &State,
     services: impl Iterator<Item = &'a IngressService>,
     issued: &[Arc<HostCertificate>],
 ) -> HttpIngress {
@@ -34,6 +36,10 @@ pub(super) fn ingress<'a>(
         )
     });
     (http.routes).dedup_by(|one, other| one.host == other.host && one.path == other.path);
+    if !http.routes.is_empty() {
+        let nodes = state.nodes.values();
+        http.node_addresses = nodes.flat_map(|node| addresses_of(node)).collect();
+    }
     // A certificate that no route uses is not renewed; it is only kept for a later deployment.
     for certificate in issued {
         if !issued_hosts.contains(&certificate.host) {
@@ -59,6 +65,12 @@ pub(super) fn ingress<'a>(
         }
     }
     http
+}
+
+/// Returns the addresses from which a node's containers reach other machines.
+pub(super) fn addresses_of(node: &Node) -> impl Iterator<Item = IpAddr> {
+    let advertised = node.address.map(|address| address.ip());
+    (node.description.host_addresses.iter().copied()).chain(advertised)
 }
 
 /// Builds a service's route with the given backends.

@@ -97,6 +97,7 @@ impl AssignmentPublisher {
             comparison.common();
         }
         comparison.nodes(&dirty.nodes);
+        comparison.node_addresses(&dirty.nodes);
         comparison.tasks(&dirty.tasks);
         comparison.services(dirty.rows.union(self.parts.joining()));
         comparison.ingress_services(&changed.ingress_services);

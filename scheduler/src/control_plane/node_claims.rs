@@ -117,6 +117,10 @@ pub fn check_description(description: &NodeDescription) -> Result<(), ClaimError
         ("web UI URL", is_short(&description.ui_url)),
         ("list of labels", labels.all(is_printable)),
         ("list of generic resources", resources.all(is_short)),
+        (
+            "list of addresses",
+            description.host_addresses.len() <= NodeDescription::MAX_HOST_ADDRESSES,
+        ),
         ("CPU count", description.cpu_millis <= MAX_CPU_MILLIS),
         ("memory size", description.memory <= MAX_MEMORY_BYTES),
         (

@@ -236,6 +236,7 @@ async fn send(input: &[u8]) -> Vec<Arrival> {
         trusted_proxies: TrustedProxies {
             networks: vec!["127.0.0.0/8".parse().unwrap()],
             proxy_protocol: input.starts_with(b"PROXY") || input.starts_with(b"\r\n\r\n"),
+            ..TrustedProxies::default()
         },
         ..HttpIngress::default()
     };

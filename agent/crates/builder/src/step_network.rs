@@ -18,7 +18,7 @@ use wharfie_dns::{DnsView, NameServers, Upstream};
 use wharfie_model::assignment::{AssignedInterface, AssignedNetwork};
 use wharfie_model::id::{ContainerId, NetworkId};
 use wharfie_model::network::mac_of;
-use wharfie_model::network::{BUILD_NETWORK, is_build_network};
+use wharfie_model::network::{BUILD_NETWORK, BUILD_SUBNETS, is_build_network};
 use wharfie_network::{Endpoint, Networks};
 use wharfie_runtime::every_group;
 use wharfie_sys::error_chain::ErrorChain;
@@ -276,15 +276,13 @@ fn set_defaults() -> std::io::Result<()> {
 /// Returns a network on the first subnet that the host has no route to.
 fn free_network() -> Result<AssignedNetwork, BuildError> {
     let used = host_routes().map_err(StepNetworkError::Routes)?;
-    let subnets = (0..=u8::MAX)
-        .rev()
-        .map(|third| Ipv4Net::new(Ipv4Addr::new(198, 19, third, 0), PREFIX_LEN));
+    let subnets = BUILD_SUBNETS.subnets(PREFIX_LEN).into_iter().flatten();
     let is_free = |subnet: &Ipv4Net| {
         let overlaps =
             |route: &HostRoute| route.network.contains(subnet) || subnet.contains(&route.network);
         !used.iter().any(overlaps)
     };
-    let subnet = subnets.flatten().find(is_free);
+    let subnet = subnets.filter(is_free).last();
     let subnet = subnet.ok_or(StepNetworkError::NoSubnet)?;
     Ok(AssignedNetwork {
         parent: None,

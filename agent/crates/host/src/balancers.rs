@@ -18,7 +18,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::sync::watch;
 use tracing::warn;
-use wharfie_model::assignment::{AssignedNetwork, HttpIngress, IngressPort, PeerState};
+use wharfie_model::assignment::{AssignedNetwork, Assignment, IngressPort, PeerState};
 use wharfie_model::id::{ContainerId, NetworkId};
 use wharfie_network::{HttpListener, NetworkError};
 use wharfie_node::host::HostEvent;
@@ -45,7 +45,7 @@ pub(super) async fn run(host: Weak<LinuxHost>, mut announced: watch::Receiver<Ar
         let Some(host) = host.upgrade() else { return };
         let (is_published, is_routed, is_host_balanced, is_balanced) = tokio::join!(
             host.publish(&mut published, &assignment.published),
-            host.route(&assignment.http),
+            host.route(assignment),
             host.balance_host(&assignment.networks),
             host.balance_all(),
         );
@@ -149,8 +149,8 @@ impl LinuxHost {
     }
 
     /// Applies the domains. Returns `false` on error.
-    async fn route(&self, http: &HttpIngress) -> bool {
-        let listener = if http.routes.is_empty() {
+    async fn route(&self, assignment: &Assignment) -> bool {
+        let listener = if assignment.http.routes.is_empty() {
             HttpListener::Host
         } else {
             HttpListener::Ingress
@@ -159,7 +159,7 @@ impl LinuxHost {
             warn!(%error, "cannot update the firewall for the HTTP ingress; retrying");
             return false;
         }
-        match self.drivers.http_ingress.apply(http).await {
+        match self.drivers.http_ingress.apply(assignment).await {
             Ok(()) => true,
             Err(error) => {
                 let error = ErrorChain(&error);

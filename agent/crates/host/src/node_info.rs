@@ -1,15 +1,18 @@
-//! Describes this node for its registration: hostname, hardware, resources, routes.
+//! Describes this node for its registration: hostname, hardware, resources, routes and addresses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
 use ipnet::Ipv4Net;
+use nix::ifaddrs::{InterfaceAddress, getifaddrs};
 use thiserror::Error;
 use tokio::sync::watch;
 use wharfie_model::node::NodeDescription;
 use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::host_network;
 use wharfie_sys::proc::memory::HostMemory;
 use wharfie_sys::proc::routes;
 
@@ -105,12 +108,25 @@ impl OwnDescription {
         Ok(routes)
     }
 
-    /// Refreshes the routes regularly.
+    fn refresh_addresses(&self) -> nix::Result<()> {
+        let addresses = host_addresses()?;
+        self.0.send_if_modified(|description| {
+            let has_changed = description.host_addresses != addresses;
+            description.host_addresses = addresses;
+            has_changed
+        });
+        Ok(())
+    }
+
+    /// Refreshes the routes and the addresses regularly.
     pub async fn watch_routes(&self) {
         loop {
             tokio::time::sleep(ROUTES_INTERVAL).await;
             if let Err(error) = self.refresh_routes() {
                 tracing::warn!(error = %ErrorChain(&error), "keeping the last known routes");
+            }
+            if let Err(error) = self.refresh_addresses() {
+                tracing::warn!(%error, "keeping the last known addresses");
             }
         }
     }
@@ -125,6 +141,27 @@ fn host_routes() -> Result<Vec<Ipv4Net>, RoutesError> {
     let remaining = routes::host_routes()?;
     routes.retain(|route| remaining.contains(route));
     Ok(routes.into_iter().map(|route| route.network).collect())
+}
+
+/// Returns the addresses under which other machines can see this host.
+fn host_addresses() -> nix::Result<BTreeSet<IpAddr>> {
+    let routable = |interface: InterfaceAddress| {
+        let address = interface.address?;
+        let address = match (address.as_sockaddr_in(), address.as_sockaddr_in6()) {
+            (Some(v4), _) => IpAddr::V4(v4.ip()),
+            (_, Some(v6)) if !v6.ip().is_unicast_link_local() => IpAddr::V6(v6.ip()),
+            _ => return None,
+        };
+        let name = &interface.interface_name;
+        let is_ours = name.starts_with("whxg") || is_own_bridge(name);
+        (!address.is_loopback() && !is_ours).then_some(address)
+    };
+    host_network::call(move || {
+        let addresses = getifaddrs()?.filter_map(routable);
+        Ok(addresses
+            .take(NodeDescription::MAX_HOST_ADDRESSES)
+            .collect())
+    })
 }
 
 /// Describes this machine. Values that cannot be read keep their defaults.
@@ -147,6 +184,10 @@ pub fn detect(
         host_routes: host_routes().unwrap_or_else(|error| {
             tracing::warn!(error = %ErrorChain(&error), "describing the node without its routes");
             Vec::new()
+        }),
+        host_addresses: host_addresses().unwrap_or_else(|error| {
+            tracing::warn!(%error, "describing the node without its addresses");
+            BTreeSet::new()
         }),
         // These are added by the daemon's settings and the session.
         address_pools: Vec::new(),

@@ -6,13 +6,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ipnet::IpNet;
 use thiserror::Error;
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::{Mutex, Notify};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
-use wharfie_model::assignment::HttpIngress;
+use wharfie_model::assignment::{Assignment, HttpIngress};
 use wharfie_model::load::LoadReport;
 use wharfie_model::route_rules::TrustedProxies;
 use wharfie_sys::companion::{self, Companion};
@@ -20,7 +21,7 @@ use wharfie_sys::tasks;
 
 use super::control::{Applied, Request, RouteProblem};
 use super::lookup::{self, Lookups};
-use super::{NAME, ServiceRequests};
+use super::{NAME, ServiceRequests, trusted_proxies};
 
 /// An error that makes this host's ingress process unusable.
 #[derive(Debug, Error)]
@@ -46,6 +47,8 @@ struct IngressState {
     /// The configuration that the process has applied last.
     applied: Option<HttpIngress>,
     problems: Vec<String>,
+    /// The entries of `trusted-proxies` that have been reported as ignored.
+    ignored: Vec<IpNet>,
     watcher: Option<JoinHandle<()>>,
 }
 
@@ -84,11 +87,20 @@ impl IngressProcess {
     ///
     /// Fails if the process cannot be started or does not respond. A port that another program uses
     /// is not an error; it is retried until it is free.
-    pub async fn apply(self: &Arc<Self>, wanted: &HttpIngress) -> Result<(), IngressError> {
+    pub async fn apply(self: &Arc<Self>, assignment: &Assignment) -> Result<(), IngressError> {
+        let wanted = &HttpIngress {
+            trusted_proxies: trusted_proxies::resolve(&self.trusted_proxies, assignment),
+            ..assignment.http.clone()
+        };
         let mut state = self.state.lock().await;
         if state.applied.as_ref() == Some(wanted) {
             return Ok(());
         }
+        let ignored = trusted_proxies::ignored(&wanted.trusted_proxies);
+        for entry in ignored.iter().filter(|it| !state.ignored.contains(it)) {
+            warn!(%entry, "ignoring an entry of `trusted-proxies` that containers can connect from; name the proxy as `service:STACK/SERVICE`");
+        }
+        state.ignored = ignored;
         let is_watched = (state.watcher.as_ref()).is_some_and(|watcher| !watcher.is_finished());
         if wanted.routes.is_empty() {
             if let Some(watcher) = state.watcher.take() {
@@ -203,10 +215,7 @@ impl IngressProcess {
     }
 
     async fn configure(&self, wanted: &HttpIngress) -> io::Result<Applied> {
-        let request = Request::Configure(Box::new(HttpIngress {
-            trusted_proxies: self.trusted_proxies.clone(),
-            ..wanted.clone()
-        }));
+        let request = Request::Configure(Box::new(wanted.clone()));
         let applied: Applied = self.companion.request(&request).await?;
         if applied.needs_lookups {
             self.needs_lookups.notify_one();

@@ -41,7 +41,7 @@ use super::client_stream::{ClientStream, Reset};
 use super::headers::MAX_HEADERS;
 use super::proxy::{Origin, Proxy};
 use super::table::RouteTable;
-use super::trusted_proxies::Peer;
+use super::trusted_proxies::{Peer, is_beside};
 use super::{passthrough, proxy_protocol, tls};
 
 /// Limit on client connections plus requests on HTTP/2 connections. An idle connection takes about
@@ -194,9 +194,9 @@ impl Server {
     async fn serve(
         self: Arc<Self>,
         stream: TcpStream,
-        client: IpAddr,
+        sender: IpAddr,
         is_tls: bool,
-        permit: ConnectionPermit,
+        mut permit: ConnectionPermit,
         draining: Draining,
     ) {
         let reset = Reset::default();
@@ -205,9 +205,12 @@ impl Server {
             reset: reset.clone(),
             unread: Vec::new(),
         };
-        let Some(client) = self.peer(&mut stream, client).await else {
+        let Some(client) = self.peer(&mut stream, sender).await else {
             return;
         };
+        if client.address != sender {
+            permit = permit.for_client(client.address);
+        }
         if is_tls {
             let table = self.proxy.table();
             let has_passthrough = table.borrow().has_passthrough;
@@ -246,7 +249,7 @@ impl Server {
             return Some(Peer { address, is_proxy });
         }
         let client = timeout(HEAD_TIMEOUT, proxy_protocol::read(stream)).await;
-        let client = client.ok()??;
+        let client = client.ok()??.filter(|it| !is_beside(address, *it));
         Some(Peer {
             address: client.unwrap_or(address),
             is_proxy: client.is_some_and(|client| trusted.contains(client)),

@@ -642,22 +642,23 @@ impl Reader<'_> {
     }
 
     fn networks(&mut self, file: &Node, name: &str) -> Vec<IpNet> {
-        let items = file.get(name).map(Node::items);
-        let mut networks = Vec::new();
-        for item in items.unwrap_or_default() {
-            let text = item.as_str().unwrap_or_default();
-            let one = || text.parse::<IpAddr>().map(IpNet::from);
-            match text.parse::<IpNet>().or_else(|_| one()) {
-                Ok(network) => networks.push(network),
-                Err(_) => {
-                    let title = format!(
-                        "each entry of `{name}` must be an address or a network such as 192.0.2.0/24, not `{text}`"
-                    );
-                    self.problems.error(item.span, title);
-                }
-            }
+        let items = file.get(name).map(Node::items).unwrap_or_default();
+        (items.iter())
+            .filter_map(|item| self.network(item, name))
+            .collect()
+    }
+
+    fn network(&mut self, item: &Node, name: &str) -> Option<IpNet> {
+        let text = item.as_str().unwrap_or_default();
+        let one = || text.parse::<IpAddr>().map(IpNet::from);
+        let network = text.parse::<IpNet>().or_else(|_| one()).ok();
+        if network.is_none() {
+            let title = format!(
+                "each entry of `{name}` must be an address or a network such as 192.0.2.0/24, not `{text}`"
+            );
+            self.problems.error(item.span, title);
         }
-        networks
+        network
     }
 
     fn logging(&mut self, file: &Node) -> Logging {

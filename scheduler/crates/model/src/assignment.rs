@@ -382,6 +382,10 @@ pub struct HttpIngress {
     /// managers leave it empty.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub unreachable: BTreeMap<IpAddr, PeerState>,
+    /// The addresses of all nodes, if there are routes. Their containers connect from them too, so they
+    /// are never trusted proxies.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub node_addresses: BTreeSet<IpAddr>,
     /// From the node's own settings. The managers leave it empty.
     #[serde(skip_serializing_if = "TrustedProxies::is_empty")]
     pub trusted_proxies: TrustedProxies,

@@ -13,6 +13,8 @@ use super::time::Timestamp;
 /// The id and name of the network for build steps. Each node has its own, which is not part of any
 /// assignment.
 pub const BUILD_NETWORK: &str = "build";
+/// The range that each node takes the subnet of that network from.
+pub const BUILD_SUBNETS: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(198, 19, 0, 0), 16);
 
 /// Returns whether this is the network for build steps.
 pub fn is_build_network(id: &NetworkId) -> bool {

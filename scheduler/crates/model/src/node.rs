@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
@@ -33,6 +33,9 @@ pub struct NodeDescription {
     pub named_resources: BTreeMap<String, BTreeSet<String>>,
     /// Networks that the host routes itself: automatic subnets avoid them.
     pub host_routes: Vec<Ipv4Net>,
+    /// The addresses of the host's own interfaces. Other machines see its containers under one of them.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub host_addresses: BTreeSet<IpAddr>,
     /// Pools that a manager takes automatic subnets from, instead of Docker's.
     pub address_pools: Vec<AddressPool>,
     /// Digest of the CA that signed the node's certificate; empty on a standalone host.
@@ -73,6 +76,9 @@ pub struct AddressPool {
 }
 
 impl NodeDescription {
+    /// The limit for [`Self::host_addresses`], which every ingress node gets.
+    pub const MAX_HOST_ADDRESSES: usize = 256;
+
     /// Returns the number of resources of a kind, named or not.
     pub fn count_of(&self, kind: &str) -> u64 {
         let counted = self.generic_resources.get(kind).copied().unwrap_or(0);

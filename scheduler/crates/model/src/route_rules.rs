@@ -6,7 +6,7 @@
 //!
 //! The rules of a service's current definition apply to all of its containers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -91,18 +91,26 @@ pub struct ForwardAuth {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TrustedProxies {
+    /// The networks of the proxies on other machines.
     pub networks: Vec<IpNet>,
+    /// The stack and the name of each service whose containers are proxies.
+    pub services: Vec<(String, String)>,
     /// Whether their connections begin with a header of the PROXY protocol.
     pub proxy_protocol: bool,
+    /// The addresses of those services' containers on the node. The node fills this in.
+    pub containers: BTreeSet<IpAddr>,
+    /// The parts of `networks` that containers can connect from. The node fills this in.
+    pub excluded: Vec<IpNet>,
 }
 
 impl TrustedProxies {
     pub fn is_empty(&self) -> bool {
-        self.networks.is_empty()
+        self.networks.is_empty() && self.services.is_empty()
     }
 
     pub fn contains(&self, address: IpAddr) -> bool {
-        is_in(&self.networks, address)
+        self.containers.contains(&address.to_canonical())
+            || is_in(&self.networks, address) && !is_in(&self.excluded, address)
     }
 }
 

@@ -207,12 +207,14 @@ async fn only_a_trusted_proxy_can_name_the_client() {
         "X-Forwarded-For: 198.51.100.7",
         "X-Forwarded-Proto: https",
         "X-Forwarded-Port: 8443",
+        "X-Forwarded-User: root",
+        "X-Forwarded-Groups: root",
     ];
     let answer = site.get("/", &allowed).await;
     answer.is(403).lacks("strict-transport-security");
     let answer = site.send(PROXY, "GET /", &allowed, "").await;
     answer.has("got x-real-ip: 198.51.100.7");
-    answer.has("got x-forwarded-port: 8443");
+    answer.has("got x-forwarded-port: 8443").lacks("root");
     answer.has("strict-transport-security: max-age=1");
     let forged = ["X-Forwarded-For: 198.51.100.7, 192.0.2.1"];
     site.send(PROXY, "GET /", &forged, "").await.is(403);

@@ -128,6 +128,13 @@ impl ConnectionPermit {
     pub fn another(&self) -> Self {
         self.permits.insert(self.network, self.evicted.clone())
     }
+
+    /// Counts the connection for the client that a proxy has opened it for.
+    pub fn for_client(self, client: IpAddr) -> Self {
+        let (permits, evicted) = (self.permits.clone(), self.evicted.clone());
+        drop(self);
+        permits.insert(network_of(client), evicted)
+    }
 }
 
 impl Drop for ConnectionPermit {
@@ -189,6 +196,16 @@ mod tests {
         assert!(!greedy.evicted.is_cancelled());
         let _newcomer = take("3.3.3.3");
         assert!(greedy.evicted.is_cancelled() && !modest.evicted.is_cancelled());
+    }
+
+    #[test]
+    fn the_clients_of_a_proxy_do_not_evict_each_other() {
+        let permits = ConnectionPermits::new(PermitLimits::shared(3));
+        let proxy = "10.0.0.1".parse().unwrap();
+        let take = |client: &str| permits.take(proxy).for_client(client.parse().unwrap());
+        let all = ["1.1.1.1", "2.2.2.2", "2.2.2.2", "2.2.2.2"].map(take);
+        let evicted = all.each_ref().map(|it| it.evicted.is_cancelled());
+        assert_eq!(evicted, [false, true, false, false]);
     }
 
     #[test]

@@ -134,3 +134,20 @@ fn the_proxy_protocol_needs_trusted_proxies() {
         "agent.yaml:1:17 `proxy-protocol` needs `trusted-proxies`\n"
     );
 }
+
+#[test]
+fn a_trusted_service_is_named_with_its_stack() {
+    let read = |text: &str| settings::read(Path::new("/agent.yaml"), text);
+    let (valid, _) = read("trusted-proxies: [192.0.2.0/24, service:edge/tunnel]").unwrap();
+    let proxies = valid.trusted_proxies;
+    assert_eq!(proxies.services, [("edge".to_owned(), "tunnel".to_owned())]);
+    assert_eq!(proxies.networks.len(), 1);
+    assert_eq!(
+        titles(
+            &read("trusted-proxies: service:edge_tunnel")
+                .unwrap_err()
+                .errors
+        ),
+        "agent.yaml:1:18 `edge_tunnel` does not name a stack and a service\n"
+    );
+}
