@@ -7,7 +7,7 @@
 //!
 //! All processes share this machine's CPUs, and the proxies take turns. Clients and proxies use
 //! keep-alive connections. Both proxies write an access log. The benchmark prints medians of
-//! requests per second and of the proxy's CPU time for them.
+//! requests per second and of the proxy's CPU time for them, and how `POST` compares with `GET`.
 //!
 //! Needs `wrk` and `openssl`; nginx comes from the examples' images. `RUNS=n` sets how often each
 //! is measured (5), `CLIENTS=n` the connections (32), `SECONDS=n` the length of a run (5).
@@ -110,27 +110,29 @@ fn main() {
 
     let title = "requests a second (proxy's processor time for each)";
     println!("median of {runs} runs, {title}\n");
+    let script = format!("{directory}/post.lua");
+    fs::write(&script, "wrk.method = 'POST'; wrk.body = '{}'").unwrap();
+    let post = format!("-s {script}");
     for (name, own, other) in [
         ("HTTP/1.1", "http://plain.test", "http://plain.test:8080"),
         ("HTTPS", "https://tls.test", "https://tls.test:8443"),
     ] {
-        let contenders = [(own, ingress), (other, proxy)];
-        let mut results = [Vec::new(), Vec::new()];
+        let contenders = [
+            (own.to_owned(), ingress),
+            (other.to_owned(), proxy),
+            (format!("{post} {own}"), ingress),
+            (format!("{post} {other}"), proxy),
+        ];
+        let mut results = [const { Vec::new() }; 4];
         for _ in 0..runs {
-            for ((address, pid), results) in contenders.iter().zip(&mut results) {
-                results.push(measure(&host, address, *pid));
+            for ((target, pid), results) in contenders.iter().zip(&mut results) {
+                results.push(measure(&host, target, *pid));
             }
         }
-        let [own, other] = results.map(median);
-        println!(
-            "{name:<9} wharfie {:>7.0} ({:.0} µs)   nginx {:>7.0} ({:.0} µs)   ratio {:.2}, by processor time {:.2}",
-            own.rate,
-            own.cost,
-            other.rate,
-            other.cost,
-            own.rate / other.rate,
-            other.cost / own.cost,
-        );
+        let [own_get, other_get, own_post, other_post] = results.map(median);
+        compare(name, ("GET", own_get), ("nginx", other_get));
+        compare(name, ("POST", own_post), ("nginx", other_post));
+        compare(name, ("POST", own_post), ("GET", own_get));
     }
     host.wharfie_with(&["-f", file, "down", "-t", "0"])
         .succeeds();
@@ -144,15 +146,29 @@ struct Measured {
     cost: f64,
 }
 
+/// Prints a figure of the ingress next to another one.
+fn compare(protocol: &str, (method, own): (&str, Measured), (name, other): (&str, Measured)) {
+    println!(
+        "{protocol:<9} {method:<4} {:>7.0} ({:.0} µs)   {name:<5} {:>7.0} ({:.0} µs)   ratio {:.2}, by processor time {:.2}",
+        own.rate,
+        own.cost,
+        other.rate,
+        other.cost,
+        own.rate / other.rate,
+        other.cost / own.cost,
+    );
+}
+
 fn median(mut runs: Vec<Measured>) -> Measured {
     runs.sort_by(|one, other| one.rate.total_cmp(&other.rate));
     runs[runs.len() / 2]
 }
 
-fn measure(host: &Host, address: &str, proxy: u64) -> Measured {
+/// `target` is wrk's options for the request, and the URL without its path.
+fn measure(host: &Host, target: &str, proxy: u64) -> Measured {
     let (clients, seconds) = (variable("CLIENTS", "32"), variable("SECONDS", "5"));
     let before = processor_seconds(proxy);
-    let ran = host.shell(&format!("wrk -t2 -c{clients} -d{seconds}s {address}/"));
+    let ran = host.shell(&format!("wrk -t2 -c{clients} -d{seconds}s {target}/"));
     let used = processor_seconds(proxy) - before;
     let text = ran.succeeds().stdout;
     assert!(

@@ -471,6 +471,14 @@ fn a_grpc_stream_whose_container_is_lost_ends_as_unavailable() {
     host.compose("app", file, "up -d --wait").succeeds();
     host.shell("nghttp -nv -H ':authority: api.test' -H 'te: trailers' http://127.0.0.1/")
         .says("grpc-status: 14");
+    let errors =
+        r#"wharfie_ingress_requests_total{stack="app",service="api",route="api.test",code="5xx"}"#;
+    eventually("the call counts as an error", || {
+        match metric(&host, errors) {
+            Ok(1.0) => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    });
     host.wharfie("-p app down -t0").succeeds();
 }
 

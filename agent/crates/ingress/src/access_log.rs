@@ -30,6 +30,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use wharfie_sys::listener::ConnectionPermit;
 
 use super::body::SharedBody;
+use super::grpc;
 use super::in_flight::Flight;
 use super::reply::{Reply, ReplyBody};
 use super::requests::RequestCounters;
@@ -145,11 +146,15 @@ impl AccessLog {
         backend: Option<SocketAddr>,
     ) -> Response<LoggedBody> {
         let status = reply.status();
+        let is_call = grpc::is_call(reply.headers());
+        let is_failed_call = grpc::is_server_error(reply.headers());
         reply.map(|body| LoggedBody {
             body,
             sent: 0,
             line,
             status,
+            is_call,
+            is_failed_call,
             backend,
             log: self.clone(),
             _request: request,
@@ -232,6 +237,9 @@ pub(super) struct LoggedBody {
     sent: u64,
     line: AccessLine,
     status: StatusCode,
+    /// Whether this is a gRPC call, and whether it has ended with a server error.
+    is_call: bool,
+    is_failed_call: bool,
     backend: Option<SocketAddr>,
     log: AccessLog,
     _request: SharedBody,
@@ -252,6 +260,7 @@ impl Body for LoggedBody {
         {
             self.sent += data.len() as u64;
         }
+        self.is_failed_call |= self.is_call && frame.as_ref().is_some_and(grpc::fails);
         Poll::Ready(frame)
     }
 
@@ -268,7 +277,12 @@ impl Drop for LoggedBody {
     fn drop(&mut self) {
         let pending = &self.log.0;
         let (route, duration) = (self.line.route.as_deref(), self.line.started.elapsed());
-        pending.requests.count(route, self.status, duration);
+        let status = if self.is_failed_call {
+            StatusCode::INTERNAL_SERVER_ERROR
+        } else {
+            self.status
+        };
+        pending.requests.count(route, status, duration);
         let mut lines = pending.lock();
         let is_first = lines.text.is_empty();
         lines.add(self, Timestamp::now(), duration);

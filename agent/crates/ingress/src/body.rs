@@ -5,13 +5,14 @@
 //! | a container refuses the connection | goes to the next container: none of the body has been read |
 //! | a request is repeated | is sent again if it is no longer than [`MAX_RECORDED_BYTES`] |
 //! | the response is complete before the client has sent everything | is drained and discarded for [`MAX_LINGER`] |
+//! | the client sends trailers | ends without them: no rule has seen them, and some servers take them for headers |
 //! | the client stalls, or breaks the framing | fails, and records that the client is at fault |
 //!
 //! Many clients send their whole request before they read the response. If the connection were
 //! closed in the meantime, they would see an error instead of the response.
 
 use std::pin::Pin;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -64,6 +65,8 @@ struct Shared {
     max_pause: Option<Duration>,
     max_bytes: AtomicU64,
     received_bytes: AtomicU64,
+    /// Whether the client has sent all of the body, and an attempt has read it.
+    is_complete: AtomicBool,
     error: OnceLock<BodyError>,
 }
 
@@ -79,10 +82,10 @@ struct Source {
 }
 
 impl Source {
-    /// Records a frame, or gives up if the body cannot be repeated.
-    fn record(&mut self, frame: &Frame<Bytes>) {
-        match (&mut self.recording, frame.data_ref()) {
-            (Some(all), Some(data)) if all.len() + data.len() <= MAX_RECORDED_BYTES => {
+    /// Records data, or gives up if the body cannot be repeated.
+    fn record(&mut self, data: &Bytes) {
+        match &mut self.recording {
+            Some(all) if all.len() + data.len() <= MAX_RECORDED_BYTES => {
                 all.extend_from_slice(data);
             }
             _ => self.recording = None,
@@ -106,6 +109,7 @@ impl SharedBody {
                 max_pause,
                 max_bytes: AtomicU64::new(u64::MAX),
                 received_bytes: AtomicU64::new(0),
+                is_complete: AtomicBool::new(false),
                 error: OnceLock::new(),
             };
             Self::sharing(has_content.then(|| Arc::new(shared)))
@@ -192,6 +196,16 @@ impl SharedBody {
         self.shared.is_none()
     }
 
+    /// Returns whether the client has nothing left to send.
+    pub(super) fn is_complete(&self) -> bool {
+        (self.shared.as_ref()).is_none_or(|shared| shared.is_complete.load(Ordering::Relaxed))
+    }
+
+    /// Returns how many bytes the attempts have read.
+    pub(super) fn received_bytes(&self) -> u64 {
+        (self.shared.as_ref()).map_or(0, |shared| shared.received_bytes.load(Ordering::Relaxed))
+    }
+
     /// Returns whether there is a body, and no attempt has read from it.
     pub(super) fn is_unread(&self) -> bool {
         self.source().is_some_and(|source| !source.is_started)
@@ -235,8 +249,10 @@ impl SharedBody {
             source.is_started = true;
             if source.recording.is_some() {
                 let frame = Pin::new(source.body.as_mut()?).poll_frame(context);
-                if let Poll::Ready(Some(Ok(frame))) = &frame {
-                    source.record(frame);
+                if let Poll::Ready(Some(Ok(frame))) = &frame
+                    && let Some(data) = frame.data_ref()
+                {
+                    source.record(data);
                 }
                 return Some(frame);
             }
@@ -280,6 +296,12 @@ impl Body for SharedBody {
             return Poll::Ready(Some(Err(self.fail(BodyError::TimedOut))));
         };
         self.pause = None;
+        let frame = frame.filter(|frame| !frame.as_ref().is_ok_and(Frame::is_trailers));
+        if let Some(shared) = &self.shared
+            && (frame.is_none() || self.is_end_stream())
+        {
+            shared.is_complete.store(true, Ordering::Relaxed);
+        }
         Poll::Ready(frame.map(|frame| match frame {
             Ok(frame) => self.count(frame),
             Err(_) => Err(self.fail(BodyError::Broken)),

@@ -14,7 +14,7 @@ use tower::{Service as _, service_fn};
 use tower_http::compression::{Compression, CompressionBody};
 use tower_http::{BoxError, CompressionLevel};
 
-use super::http1::ContainerBody;
+use super::container_body::ContainerBody;
 
 /// A shorter response fits into one packet anyway.
 const MIN_BYTES: u64 = 1024;

@@ -5,8 +5,13 @@
 //! be read. [`ContainerStream`] therefore reports a closed connection only to readers.
 //!
 //! A dead host closes nothing, so its connections fail when the node declares it dead.
+//!
+//! The side that closes a connection first keeps its port for a minute (`TIME_WAIT`). A client that
+//! abandons 500 requests a second would use up the node's ports, so the kernel is told to forget a
+//! closed connection as soon as the container has acknowledged its end.
 
 use std::io::{self, IoSlice};
+use std::os::fd::{AsRawFd, RawFd};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -14,6 +19,9 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use nix::errno::Errno;
+use nix::libc;
+use nix::sys::socket::{setsockopt, sockopt};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -23,12 +31,27 @@ use super::backend::Backend;
 
 /// Connect timeout, for a container whose host does not respond.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The interval of [`ContainerStream::keep_alive`].
+const PROBE_SECONDS: u32 = 10;
+
+/// How long a closed socket waits for the other side to close. Source: tcp(7), `TCP_LINGER2`.
+#[derive(Clone, Copy)]
+struct Linger2;
+nix::setsockopt_impl!(
+    Linger2,
+    libc::IPPROTO_TCP,
+    libc::TCP_LINGER2,
+    libc::c_int,
+    sockopt::SetStruct<libc::c_int>
+);
 
 /// An error from a request to a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RequestError {
     /// Nothing was sent.
     Connect,
+    /// Nothing was sent, because this node has run out of ports, files or memory.
+    Exhausted(Errno),
     /// The request may be sent again.
     Unprocessed,
     Request,
@@ -40,16 +63,27 @@ pub(super) async fn connect(backend: &Arc<Backend>) -> Result<ContainerStream, R
         connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(backend.address)) => connected,
         () = backend.becomes(PeerState::Suspect) => return Err(RequestError::Connect),
     };
-    let Ok(Ok(stream)) = connected else {
-        return Err(RequestError::Connect);
-    };
+    let stream = connected.map_err(|_| RequestError::Connect)?;
+    let stream = stream.map_err(|error| match error.raw_os_error().map(Errno::from_raw) {
+        Some(
+            cause @ (Errno::EADDRNOTAVAIL
+            | Errno::EMFILE
+            | Errno::ENFILE
+            | Errno::ENOBUFS
+            | Errno::ENOMEM),
+        ) => RequestError::Exhausted(cause),
+        _ => RequestError::Connect,
+    })?;
+    // The connection also works without these options.
     let _ = stream.set_nodelay(true);
+    let _ = setsockopt(&stream, Linger2, &-1);
     let watched = backend.clone();
     Ok(ContainerStream {
         stream,
         backend: backend.clone(),
         death: Some(async move { watched.becomes(PeerState::Dead).await }.boxed()),
         is_refused: false,
+        is_relay: false,
     })
 }
 
@@ -61,9 +95,36 @@ pub(super) struct ContainerStream {
     death: Option<BoxFuture<'static, ()>>,
     /// Whether the container has stopped reading, in which case further data is dropped.
     is_refused: bool,
+    /// Whether one direction may end before the other.
+    is_relay: bool,
+}
+
+impl AsRawFd for ContainerStream {
+    fn as_raw_fd(&self) -> RawFd {
+        self.stream.as_raw_fd()
+    }
 }
 
 impl ContainerStream {
+    /// Passes on the end of a client's data, for a protocol that the ingress only relays.
+    pub(super) fn into_relay(mut self) -> Self {
+        self.is_relay = true;
+        self
+    }
+
+    /// Makes the connection fail once the container's kernel has been silent for 30 seconds. Unlike
+    /// the pings of HTTP/2, which gRPC servers punish, these probes never reach the program.
+    pub(super) fn keep_alive(&self) -> nix::Result<()> {
+        setsockopt(&self.stream, sockopt::KeepAlive, &true)?;
+        setsockopt(&self.stream, sockopt::TcpKeepIdle, &PROBE_SECONDS)?;
+        setsockopt(&self.stream, sockopt::TcpKeepInterval, &PROBE_SECONDS)?;
+        setsockopt(
+            &self.stream,
+            sockopt::TcpUserTimeout,
+            &(3000 * PROBE_SECONDS),
+        )
+    }
+
     /// Turns waiting for a dead host into an error.
     fn unless_dead<T>(
         &mut self,
@@ -162,6 +223,10 @@ impl AsyncWrite for ContainerStream {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if !self.is_relay {
+            // hyper drops the stream next. `TCP_LINGER2` has no effect on a socket that is still open.
+            return Poll::Ready(Ok(()));
+        }
         Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }

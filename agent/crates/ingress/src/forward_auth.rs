@@ -32,7 +32,7 @@ use wharfie_sys::{host_network, tasks};
 
 use super::body::SharedBody;
 use super::connection::CONNECT_TIMEOUT;
-use super::http1::ContainerBody;
+use super::container_body::ContainerBody;
 use super::reply::{Reply, retry_later};
 use super::retry::{Clients, Outgoing};
 use super::rules::auth_server::AuthServer;

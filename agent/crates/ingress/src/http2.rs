@@ -1,9 +1,8 @@
 //! Connections to containers that speak HTTP/2 without TLS, as gRPC servers do.
 //!
-//! One connection carries all requests for a container. It closes when the container leaves the routes and its last
-//! request has ended.
+//! Each request has a connection to itself: see [`idle`](super::idle). The ingress sends no pings,
+//! because a gRPC server closes the connection of a quiet call after the third.
 
-use std::collections::HashMap;
 use std::error::Error as _;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,64 +13,81 @@ use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{Request, Response, Uri, Version, request};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{Builder, SendRequest};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use parking_lot::{Mutex, MutexGuard};
-use tokio::time::timeout;
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use wharfie_sys::tasks;
 
 use super::backend::Backend;
 use super::body::SharedBody;
-use super::connection::{CONNECT_TIMEOUT, RequestError, connect};
+use super::connection::{RequestError, connect};
+use super::idle::{IdleConnections, Reuse};
 
-/// Interval after which an idle connection is pinged to check that it still works.
-const PING_INTERVAL: Duration = Duration::from_secs(10);
+/// Longer than for HTTP/1.1, because a server that closes a connection says which requests it has had.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
+/// How much of a response may wait for a slow client.
+const WINDOW_BYTES: u32 = 512 << 10;
 
-#[derive(Default)]
-pub(super) struct Http2Client {
-    connections: Mutex<HashMap<SocketAddr, SendRequest<SharedBody>>>,
+type Connection = SendRequest<SharedBody>;
+
+pub(super) struct Http2Client(IdleConnections<Connection>);
+
+/// The connection of a response.
+pub(super) struct Lease {
+    backend: Arc<Backend>,
+    connection: Connection,
+    upload: SharedBody,
+    idle: IdleConnections<Connection>,
 }
 
 impl Http2Client {
+    pub(super) fn new() -> Self {
+        Self(IdleConnections::new(IDLE_TIMEOUT))
+    }
+
     pub(super) async fn request(
         &self,
         backend: &Arc<Backend>,
         request: Request<SharedBody>,
-    ) -> Result<Response<Incoming>, RequestError> {
-        let mut connection = self.connection(backend).await?;
-        let response = connection.send_request(request).await;
-        response.map_err(|error| {
-            if is_unprocessed(&error) {
+        reuse: Reuse,
+    ) -> Result<(Response<Incoming>, Lease), RequestError> {
+        let mut idle = std::iter::from_fn(|| self.0.take(backend.address, reuse));
+        let mut connection = match idle.find(|(_, connection)| !connection.is_closed()) {
+            Some((_, connection)) => connection,
+            None => open(backend).await?,
+        };
+        let upload = request.body().again();
+        let response = connection.try_send_request(request).await;
+        let response = response.map_err(|error| {
+            if error.message().is_some() || is_unprocessed(error.error()) {
                 RequestError::Unprocessed
             } else {
                 RequestError::Request
             }
-        })
+        })?;
+        let lease = Lease {
+            backend: backend.clone(),
+            connection,
+            upload,
+            idle: self.0.clone(),
+        };
+        Ok((response, lease))
     }
 
-    /// Closes the connections to all other containers, after their last requests.
+    /// Closes idle connections to all other containers, and closes busy ones after their responses.
     pub(super) fn keep(&self, is_kept: impl Fn(&SocketAddr) -> bool) {
-        self.known().retain(|backend, _| is_kept(backend));
+        self.0.keep(is_kept);
+    }
+}
+
+impl Lease {
+    pub(super) fn is_unreachable(&self) -> bool {
+        self.backend.is_unreachable()
     }
 
-    fn known(&self) -> MutexGuard<'_, HashMap<SocketAddr, SendRequest<SharedBody>>> {
-        self.connections.lock()
-    }
-
-    async fn connection(
-        &self,
-        backend: &Arc<Backend>,
-    ) -> Result<SendRequest<SharedBody>, RequestError> {
-        let known = self.known().get(&backend.address).cloned();
-        if let Some(mut known) = known
-            && !known.is_closed()
-            && known.ready().await.is_ok()
-        {
-            return Ok(known);
+    /// Returns the connection to the pool after a complete response, unless the request goes on.
+    pub(super) fn release(self) {
+        if self.upload.is_complete() {
+            self.idle.put_back(self.backend.address, self.connection);
         }
-        let opened = timeout(CONNECT_TIMEOUT, open(backend)).await;
-        let opened = opened.ok().flatten().ok_or(RequestError::Connect)?;
-        self.known().insert(backend.address, opened.clone());
-        Ok(opened)
     }
 }
 
@@ -88,19 +104,16 @@ fn is_unprocessed(error: &hyper::Error) -> bool {
         })
 }
 
-async fn open(backend: &Arc<Backend>) -> Option<SendRequest<SharedBody>> {
-    let stream = connect(backend).await.ok()?;
-    let mut builder = Builder::new(TokioExecutor::new());
-    builder
-        .timer(TokioTimer::new())
-        .keep_alive_interval(PING_INTERVAL);
-    let (mut sender, connection) = builder.handshake(TokioIo::new(stream)).await.ok()?;
-    tasks::spawn(async move {
-        // Requests on the connection report when it ends.
-        let _ = connection.await;
-    });
-    sender.ready().await.ok()?;
-    Some(sender)
+async fn open(backend: &Arc<Backend>) -> Result<Connection, RequestError> {
+    let stream = connect(backend).await?;
+    stream.keep_alive().map_err(|_| RequestError::Connect)?;
+    let handshake = Builder::new(TokioExecutor::new())
+        .initial_stream_window_size(WINDOW_BYTES)
+        .handshake(TokioIo::new(stream));
+    let (sender, driver) = handshake.await.map_err(|_| RequestError::Connect)?;
+    // The request reports when the connection ends.
+    tasks::spawn(driver);
+    Ok(sender)
 }
 
 /// Builds the request in HTTP/2 form, with the host in the URI.

@@ -25,7 +25,8 @@
 //! | [`trusted_proxies`], [`proxy_protocol`] | who the client behind a load balancer is |
 //! | [`passthrough`] | TLS that the containers terminate |
 //! | [`reply`] | the responses that the ingress sends itself |
-//! | [`connection`], [`http1`], [`http2`] | connections to containers |
+//! | [`connection`], [`idle`], [`http1`], [`http2`] | connections to containers |
+//! | [`container_body`], [`grpc`] | a container's response, and the status of a gRPC call |
 //! | [`tls`], [`certificate`] | selects the certificate; reads and ranks certificates |
 //! | [`access_log`], [`requests`] | one log line per request, and request counters |
 //! | [`split`] | the share of the canaries |
@@ -61,6 +62,7 @@ mod certificate;
 mod client_stream;
 mod compression;
 mod connection;
+mod container_body;
 mod control;
 mod driver;
 mod ejection;
@@ -70,6 +72,7 @@ mod grpc;
 mod headers;
 mod http1;
 mod http2;
+mod idle;
 mod in_flight;
 mod lookup;
 mod meter;
@@ -85,6 +88,8 @@ mod rules;
 mod server;
 mod split;
 mod table;
+#[cfg(test)]
+mod tests;
 mod tls;
 mod trusted_proxies;
 

@@ -2,7 +2,8 @@
 //!
 //! | the first container that is asked | counts as |
 //! |---|---|
-//! | responds with 5xx, or with the gRPC status of a server error | an error |
+//! | responds with 5xx, or ends a gRPC call with a server error | an error |
+//! | keeps a gRPC stream open until it is due | a success, and also an error if it fails later |
 //! | refuses or closes the connection, even if another container then responds | an error |
 //! | breaks off a body of known length | an error |
 //! | has been silent for [`MIN_PATIENCE`] when the client gives up | an error |
@@ -20,14 +21,12 @@ use parking_lot::Mutex;
 use wharfie_model::id::ServiceId;
 use wharfie_model::load::{LoadReport, RequestCounts};
 
+use super::grpc;
+
 /// A client that gives up sooner has changed its mind, rather than waited in vain.
 const MIN_PATIENCE: Duration = Duration::from_millis(250);
 /// When a request is overdue if its route has no latency limit.
 const DEFAULT_DUE_TIME: Duration = Duration::from_secs(1);
-/// `UNKNOWN`, `DEADLINE_EXCEEDED`, `UNIMPLEMENTED`, `INTERNAL`, `UNAVAILABLE` and `DATA_LOSS`.
-///
-/// Source: OpenTelemetry, "Semantic conventions for gRPC".
-const GRPC_SERVER_ERRORS: [&str; 6] = ["2", "4", "12", "13", "14", "15"];
 
 /// The counts of all measured versions. They outlive the routing tables.
 #[derive(Debug, Default)]
@@ -43,7 +42,18 @@ struct Tally {
     counts: RequestCounts,
     /// When each request in flight becomes overdue, by its number. It is removed then.
     due_at: HashMap<u64, Instant>,
+    /// The open gRPC streams that have not been counted, by number.
+    streams: HashMap<u64, Stream>,
     next_number: u64,
+}
+
+/// A gRPC call whose status has yet to follow.
+#[derive(Debug)]
+struct Stream {
+    /// When it is counted without its status, because it may never end.
+    due_at: Instant,
+    latency: Duration,
+    is_slow: bool,
 }
 
 /// Counts the requests of one version.
@@ -63,6 +73,8 @@ pub(super) struct Measurement {
     /// Set while the client waits for the container.
     waits_since: Option<Instant>,
     is_error: bool,
+    /// Whether the request has moved to [`Tally::streams`].
+    is_stream: bool,
 }
 
 impl Meters {
@@ -102,16 +114,28 @@ impl Meters {
 }
 
 impl Tally {
+    fn end_wait(&mut self, number: u64) {
+        self.counts.overdue_ended += u64::from(self.due_at.remove(&number).is_none());
+    }
+
     /// Returns the counts, with the requests that have become overdue.
     fn take(&mut self, now: Instant) -> RequestCounts {
         let before = self.due_at.len();
         self.due_at.retain(|_, due_at| *due_at > now);
         self.counts.overdue = (before - self.due_at.len()) as u64;
+        for (_, stream) in self.streams.extract_if(|_, stream| stream.due_at <= now) {
+            self.counts.count(stream.latency);
+            self.counts.slow += u64::from(stream.is_slow);
+        }
         mem::take(&mut self.counts)
     }
 }
 
 impl Meter {
+    fn is_slow(&self, latency: Duration) -> bool {
+        self.max_latency.is_some_and(|limit| latency > limit)
+    }
+
     pub(super) fn start(&self) -> Measurement {
         let (started, mut tally) = (Instant::now(), self.tally.lock());
         let number = tally.next_number;
@@ -125,6 +149,7 @@ impl Meter {
             latency: None,
             waits_since: Some(started),
             is_error: false,
+            is_stream: false,
         }
     }
 }
@@ -138,7 +163,27 @@ impl Measurement {
         self.waits_since = None;
     }
 
-    /// Records the result of reading the response's body.
+    /// Waits for the status of a gRPC call whose response has begun. The call may be silent for as long
+    /// as it likes.
+    pub(super) fn await_status(&mut self) {
+        let latency = self.latency.unwrap_or_else(|| self.started.elapsed());
+        let stream = Stream {
+            due_at: Instant::now() + DEFAULT_DUE_TIME,
+            latency,
+            is_slow: self.meter.is_slow(latency),
+        };
+        let mut tally = self.meter.tally.lock();
+        tally.end_wait(self.number);
+        tally.streams.insert(self.number, stream);
+        self.is_stream = true;
+    }
+
+    /// Records that such a call has ended with a server error.
+    pub(super) fn record_failed_call(&mut self) {
+        self.is_error = true;
+    }
+
+    /// Records the result of reading a body of known length.
     pub(super) fn record_read<T, E>(&mut self, read: &Poll<Option<Result<T, E>>>) {
         self.is_error |= matches!(read, Poll::Ready(Some(Err(_))));
         let since = self.waits_since;
@@ -156,8 +201,12 @@ impl Measurement {
 impl Drop for Measurement {
     fn drop(&mut self) {
         let tally = &mut *self.meter.tally.lock();
+        if !self.is_stream {
+            tally.end_wait(self.number);
+        } else if tally.streams.remove(&self.number).is_none() && !self.is_error {
+            return;
+        }
         let counts = &mut tally.counts;
-        counts.overdue_ended += u64::from(tally.due_at.remove(&self.number).is_none());
         let waited = self.waits_since.map(|since| since.elapsed());
         let in_vain = waited.filter(|time| *time >= MIN_PATIENCE);
         let Some(latency) = self.latency.or(in_vain) else {
@@ -165,14 +214,13 @@ impl Drop for Measurement {
         };
         counts.count(latency);
         counts.errors += u64::from(self.is_error || in_vain.is_some());
-        counts.slow += u64::from(self.meter.max_latency.is_some_and(|limit| latency > limit));
+        counts.slow += u64::from(self.meter.is_slow(latency));
     }
 }
 
-fn is_error<B>(response: &Response<B>) -> bool {
-    let grpc_status = response.headers().get("grpc-status");
-    response.status().is_server_error()
-        || grpc_status.is_some_and(|status| GRPC_SERVER_ERRORS.iter().any(|it| status == *it))
+/// Returns whether the head of a response reports a server error.
+pub(super) fn is_error<B>(response: &Response<B>) -> bool {
+    response.status().is_server_error() || grpc::is_server_error(response.headers())
 }
 
 #[cfg(test)]
@@ -208,6 +256,28 @@ mod tests {
         drop(meter);
         meters.forget_unused();
         assert_eq!(take(&mut meters), None);
+    }
+
+    #[test]
+    fn a_grpc_stream_counts_when_it_ends_or_is_due_and_again_if_it_fails_later() {
+        let meter = Meters::default().meter(&ServiceId::new("web"), 1, None);
+        let take = |after: Duration| {
+            let counts = meter.tally.lock().take(Instant::now() + after);
+            assert!(counts.is_consistent());
+            [counts.total, counts.errors, counts.overdue]
+        };
+        let [mut failed, mut failed_later, open] = [(); 3].map(|()| {
+            let mut measurement = meter.start();
+            measurement.record(Some(&Response::new(())));
+            measurement.await_status();
+            measurement
+        });
+        failed.record_failed_call();
+        drop(failed);
+        assert_eq!(take(DEFAULT_DUE_TIME), [3, 1, 0]);
+        failed_later.record_failed_call();
+        drop((failed_later, open));
+        assert_eq!(take(DEFAULT_DUE_TIME), [1, 1, 0]);
     }
 
     #[test]

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use super::client_stream::ClientStream;
-use super::connection::{ContainerStream, connect};
+use super::connection::{ContainerStream, RequestError, connect};
 use super::ejection::Failure;
 use super::in_flight::{Flight, Gauge};
 use super::proxy::join;
@@ -72,11 +72,14 @@ async fn container(
             let _ = timeout(RETRY_INTERVAL, table.changed()).await;
             continue;
         };
-        if let Ok(stream) = connect(&backend).await {
-            backend.record_success();
-            return Some((stream, flight));
+        match connect(&backend).await {
+            Ok(stream) => {
+                backend.record_success();
+                return Some((stream.into_relay(), flight));
+            }
+            Err(RequestError::Exhausted(_)) => {}
+            Err(_) => backend.record_failure(Failure::Connect),
         }
-        backend.record_failure(Failure::Connect);
         refused.push(backend.address);
     }
 }

@@ -27,8 +27,8 @@ use wharfie_sys::tasks;
 
 use super::access_log::{AccessLine, AccessLog, LoggedBody};
 use super::body::SharedBody;
+use super::container_body::ContainerBody;
 use super::forward_auth::Services;
-use super::http1::ContainerBody;
 use super::in_flight::Flight;
 use super::reply::{Reply, is_outdated, outdated, redirect, text, unknown};
 use super::retry::{self, Clients, Outgoing};
@@ -214,6 +214,8 @@ impl Proxy {
         let (mut parts, body) = request.into_parts();
         parts.version = Version::HTTP_11;
         parts.extensions.clear();
+        // The body drops the trailers themselves.
+        parts.headers.remove(header::TRAILER);
         let path = parts.uri.path_and_query().cloned();
         parts.uri = Uri::from(path.unwrap_or_else(|| PathAndQuery::from_static("/")));
         let takes_trailers = headers::takes_trailers(&parts.headers);

@@ -5,10 +5,11 @@ use http::header::{self, HeaderValue};
 use http::uri::PathAndQuery;
 use http::{Response, StatusCode, Uri};
 use http_body_util::{Either, Full};
+use nix::errno::Errno;
 
 use super::body::BodyError;
 use super::compression::CompressedBody;
-use super::http1::ContainerBody;
+use super::container_body::ContainerBody;
 use super::table::Route;
 
 /// A response from a container or from the ingress itself.
@@ -71,6 +72,14 @@ pub(super) fn unavailable(route: &Route) -> Reply {
         ),
     };
     retry_later(reason)
+}
+
+pub(super) fn exhausted(cause: Errno) -> Reply {
+    let cause = match cause {
+        Errno::EADDRNOTAVAIL => "it has no free port",
+        _ => cause.desc(),
+    };
+    retry_later(format!("this node cannot open another connection: {cause}"))
 }
 
 pub(super) fn outdated() -> Reply {

@@ -26,7 +26,7 @@ pub struct ServiceRequests {
     /// `app.example.com/api`; empty if `service` is.
     #[serde(default)]
     pub route: String,
-    /// Counts by the first digit of the status, from 1 to 5.
+    /// Counts by the first digit of the status, from 1 to 5. A gRPC call with a server error counts as 5.
     pub by_status: [u64; 5],
     /// Counts of requests above one bound and up to the next. The last bucket holds requests that
     /// exceeded all bounds.

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | the service has no running container | waits for one, then gets 503 |
 //! | the service is asleep | wakes it, and waits longer |
+//! | an idle connection turns out to be closed before it has taken the request | gets a new connection, for every method |
 //! | a container refuses the connection, or the HTTP/2 stream | goes to the next container, for every method |
 //! | a container closes the connection without responding | is repeated once if it is idempotent, and otherwise gets 502 |
 //! | the container's host stops responding | goes to the next container if it is idempotent, and otherwise gets 502 once the host is dead |
@@ -17,6 +18,7 @@ use std::time::Duration;
 
 use http::{HeaderMap, Method, Request, Response, request};
 use hyper::body::Body as _;
+use nix::errno::Errno;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use wharfie_model::assignment::PeerState;
@@ -25,13 +27,15 @@ use wharfie_model::http_route::BackendProtocol;
 use super::backend::{Backend, Pool};
 use super::body::SharedBody;
 use super::connection::RequestError;
+use super::container_body::ContainerBody;
 use super::ejection::Failure;
 use super::framing;
-use super::http1::{self, ContainerBody, Http1Client};
+use super::http1::{self, Http1Client};
 use super::http2::{self, Http2Client};
+use super::idle::Reuse;
 use super::in_flight::Gauge;
-use super::meter::{Measurement, Meter};
-use super::reply::{Reply, bad_body, broken_off, outdated, unavailable, unknown};
+use super::meter::{Measurement, Meter, is_error};
+use super::reply::{Reply, bad_body, broken_off, exhausted, outdated, unavailable, unknown};
 use super::rules::Rules;
 use super::split::Target;
 use super::table::{Route, RouteTable};
@@ -73,6 +77,8 @@ struct Tried {
     refused: Vec<SocketAddr>,
     /// The container that closed its connection without a response.
     broken: Option<SocketAddr>,
+    /// Set if this node itself could not open a connection.
+    shortage: Option<Errno>,
     /// Whether a container has been asked.
     has_begun: bool,
     /// The measurement of the first attempt, while it lasts.
@@ -120,8 +126,8 @@ impl Clients {
     pub(super) fn new(table: watch::Receiver<Arc<RouteTable>>) -> Self {
         Self {
             table,
-            http1: Http1Client::default(),
-            http2: Http2Client::default(),
+            http1: Http1Client::new(),
+            http2: Http2Client::new(),
         }
     }
 
@@ -167,6 +173,7 @@ impl Clients {
                     Err(_) if body.error().is_some() || backend.is_unreachable() => {
                         measurement.discard();
                     }
+                    Err(RequestError::Exhausted(_)) => measurement.discard(),
                     Err(_) => measurement.record::<()>(None),
                     Ok(response) => {
                         measurement.record(Some(&*response));
@@ -185,6 +192,10 @@ impl Clients {
                 Err(RequestError::Connect | RequestError::Unprocessed) if body.is_whole() => {
                     tried.refused.push(address);
                 }
+                Err(RequestError::Exhausted(cause)) if body.is_whole() => {
+                    tried.refused.push(address);
+                    tried.shortage = Some(cause);
+                }
                 Err(RequestError::Request) if is_repeatable && tried.broken.is_none() => {
                     tried.broken = Some(address);
                 }
@@ -193,7 +204,7 @@ impl Clients {
         }
     }
 
-    /// The boxes keep new connections out of the future that each request carries.
+    /// Asks one container. A connection that was closing says nothing about it, so a new one follows.
     async fn attempt(
         &self,
         request: &Outgoing<'_>,
@@ -201,23 +212,43 @@ impl Clients {
         protocol: BackendProtocol,
         tried: &Tried,
     ) -> Result<Response<ContainerBody>, RequestError> {
+        let mut reuse = tried.broken.map_or(Reuse::Allowed, |_| Reuse::Forbidden);
+        loop {
+            match self.exchange(request, backend, protocol, reuse).await {
+                Err(RequestError::Unprocessed)
+                    if reuse == Reuse::Allowed && request.body.is_whole() =>
+                {
+                    reuse = Reuse::Forbidden;
+                }
+                result => return result,
+            }
+        }
+    }
+
+    /// The boxes keep HTTP/2 and upgrades out of the future that each request carries.
+    async fn exchange(
+        &self,
+        request: &Outgoing<'_>,
+        backend: &Arc<Backend>,
+        protocol: BackendProtocol,
+        reuse: Reuse,
+    ) -> Result<Response<ContainerBody>, RequestError> {
         let (parts, body) = (&request.parts, request.body.next_attempt());
         if protocol == BackendProtocol::H2c {
             let attempt = http2::attempt(parts, request.authority, request.takes_trailers, body);
-            let response = Box::pin(self.http2.request(backend, attempt)).await?;
-            return Ok(ContainerBody::of_http2(response));
+            let (response, lease) = Box::pin(self.http2.request(backend, attempt, reuse)).await?;
+            return Ok(ContainerBody::of_http2(response, lease));
         }
-        let may_share = parts.method.is_idempotent() && body.is_empty() && !request.is_upgrade;
         let mut attempt = Request::from_parts(parts.clone(), body);
         if attempt.body().size_hint().exact().is_none() {
             framing::set_chunked(attempt.headers_mut());
         }
-        // If one pooled connection has closed, others may have too.
-        if may_share && tried.broken.is_none() {
-            self.http1.request(backend, attempt).await
-        } else {
-            Box::pin(http1::request_once(backend, attempt)).await
+        if request.is_upgrade {
+            let response = Box::pin(http1::request_upgrade(backend, attempt)).await?;
+            return Ok(response.map(ContainerBody::from));
         }
+        let (response, lease) = self.http1.request(backend, attempt, reuse).await?;
+        Ok(ContainerBody::of_http1(response, lease))
     }
 
     /// Returns the next container that has not refused the request, as soon as there is one.
@@ -253,7 +284,7 @@ impl Clients {
                 .unwrap_or(MAX_WAIT)
                 .saturating_sub(waited);
             if left.is_zero() {
-                return Err(unavailable(route));
+                return Err(tried.shortage.map_or_else(|| unavailable(route), exhausted));
             }
             tried.refused.clear();
             let pause = if route.pools().all(|pool| pool.backends.is_empty()) {
@@ -316,18 +347,29 @@ impl Tried {
     }
 }
 
-fn record(backend: &Backend, result: &Result<Response<ContainerBody>, RequestError>) {
+fn record<B>(backend: &Backend, result: &Result<Response<B>, RequestError>) {
     match result {
-        Ok(response) if !response.status().is_server_error() => backend.record_success(),
+        Ok(response) if !is_error(response) => backend.record_success(),
         Ok(_) | Err(RequestError::Request) => backend.record_failure(Failure::Response),
         Err(RequestError::Connect) => backend.record_failure(Failure::Connect),
-        Err(RequestError::Unprocessed) => {}
+        Err(RequestError::Unprocessed | RequestError::Exhausted(_)) => {}
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_container_that_fails_its_grpc_calls_is_ejected() {
+        for (status, expected) in [("5", None), ("14", Some(Failure::Response))] {
+            let backend = Backend::new(([10, 0, 0, 1], 80).into());
+            let response = Response::builder().header("grpc-status", status);
+            let result = Ok(response.body(()).unwrap());
+            (0..5).for_each(|_| record(&backend, &result));
+            assert_eq!(backend.ejected_for(), expected);
+        }
+    }
 
     #[test]
     fn a_container_whose_clients_give_up_is_ejected() {

@@ -52,8 +52,18 @@ const MAX_CONNECTIONS: usize = 20_000;
 const MAX_CONNECTION_BYTES: u64 = 64 << 10;
 /// File descriptors for the listeners, the log, and each thread's runtime.
 const RESERVED_FILES: usize = 128;
-/// Timeout for a client's TLS handshake and for each request head.
+/// Timeout for a client's TLS handshake and for the head of its first request.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
+/// Timeout for the head of each further request. A load balancer must be the one that closes an idle
+/// connection, or its next request may be lost. Google Cloud's waits 600 seconds.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(620);
+/// How long a silent HTTP/2 client has to answer a ping, which waits behind a slow download.
+const PING_TIMEOUT: Duration = Duration::from_secs(300);
+/// The limit for concurrent requests on an HTTP/2 connection.
+const MAX_STREAMS: u32 = 200;
+/// How much of an HTTP/2 upload may wait for its container. The connection's window has room for all
+/// streams, so that a stalled upload does not stop the others.
+const STREAM_WINDOW_BYTES: u32 = 512 << 10;
 /// How long idle connections stay open in a shutdown. A request that is already on its way would be
 /// lost if they were closed immediately.
 const DRAIN_TIME: Duration = Duration::from_secs(3);
@@ -178,11 +188,15 @@ impl Server {
             .timer(TokioTimer::new())
             .max_headers(MAX_HEADERS)
             .max_buf_size(listener::MAX_HEAD_BYTES)
-            .header_read_timeout(HEAD_TIMEOUT);
+            .header_read_timeout(IDLE_TIMEOUT);
         builder
             .http2()
             .timer(TokioTimer::new())
-            .keep_alive_interval(HEAD_TIMEOUT);
+            .max_concurrent_streams(MAX_STREAMS)
+            .initial_stream_window_size(STREAM_WINDOW_BYTES)
+            .initial_connection_window_size(MAX_STREAMS * STREAM_WINDOW_BYTES)
+            .keep_alive_interval(HEAD_TIMEOUT)
+            .keep_alive_timeout(PING_TIMEOUT);
         Self {
             runtime,
             proxy,
@@ -308,7 +322,7 @@ impl Server {
             connection.as_mut().graceful_shutdown();
             let _ = connection.await;
         };
-        // hyper has no deadline while it detects the HTTP version, nor for the first request of HTTP/2.
+        // hyper has one deadline for all heads of HTTP/1, and none before it knows the version.
         let no_request_in_time = async {
             sleep(HEAD_TIMEOUT).await;
             if has_request.load(Ordering::Relaxed) {

@@ -38,7 +38,7 @@ pub struct RouteRequests {
     pub stack: String,
     pub service: String,
     pub requests: u64,
-    /// Responses with a 5xx status.
+    /// Responses with a 5xx status, and gRPC calls that have ended with a server error.
     pub errors: u64,
     /// Requests by the time until their response ended.
     pub by_duration: Vec<u64>,
