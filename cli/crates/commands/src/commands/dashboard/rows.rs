@@ -4,7 +4,7 @@ use scheduler::status::{ContainerStatus, ServicePhase};
 use wharfie_api_types::x::node::{ManagerStatus, NodeView};
 use wharfie_api_types::x::overview::ServiceView;
 use wharfie_model::node::NodeState;
-use wharfie_model::task::{HealthStatus, TaskState};
+use wharfie_model::task::{DesiredState, HealthStatus, TaskState};
 use wharfie_output as output;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -106,7 +106,14 @@ fn service_row(service: &ServiceView) -> Row<'_> {
         ServicePhase::Settled if status.is_asleep => (Condition::Idle, "asleep"),
         ServicePhase::Settled if status.wanted == 0 => (Condition::Idle, "stopped"),
         ServicePhase::Settled => (Condition::Idle, "exited"),
-        ServicePhase::Progressing => (Condition::Changing, "changing"),
+        ServicePhase::Progressing if status.containers.iter().any(is_restarting) => {
+            (Condition::Failed, "restarting")
+        }
+        ServicePhase::Progressing if status.can_roll_back => (Condition::Changing, "updating"),
+        ServicePhase::Progressing if status.containers.iter().any(is_stopping) => {
+            (Condition::Changing, "stopping")
+        }
+        ServicePhase::Progressing => (Condition::Changing, "starting"),
         ServicePhase::Waiting => (Condition::Changing, "waiting"),
         ServicePhase::Removing => (Condition::Changing, "removing"),
         ServicePhase::Failed => (Condition::Failed, "failed"),
@@ -172,7 +179,18 @@ fn container_row(container: &ContainerStatus) -> Row<'_> {
         }
         (TaskState::Complete | TaskState::Shutdown, _) => (Condition::Idle, reason()),
         (state, _) if state.is_terminal() => (Condition::Failed, reason()),
-        _ => (Condition::Changing, reason()),
+        _ if is_restarting(container) => {
+            let cause = container.restarted_after.as_deref().unwrap_or_default();
+            (Condition::Failed, with_reason("restarting", cause))
+        }
+        (TaskState::Ready, _) if container.desired == DesiredState::Ready => {
+            (Condition::Idle, "created".to_owned())
+        }
+        (TaskState::New | TaskState::Pending, _) => (
+            Condition::Changing,
+            with_reason("pending", &container.reason),
+        ),
+        _ => (Condition::Changing, "starting".to_owned()),
     };
     Row {
         key: container.id.to_string(),
@@ -216,6 +234,15 @@ fn node_row(node: &NodeView) -> Row<'_> {
     }
 }
 
+/// Returns whether the container is between two runs of its restart policy, as in `ps`.
+fn is_restarting(container: &ContainerStatus) -> bool {
+    container.restarts > 0 && container.state < TaskState::Running
+}
+
+fn is_stopping(container: &ContainerStatus) -> bool {
+    container.desired >= DesiredState::Shutdown && container.state == TaskState::Running
+}
+
 fn health(container: &ContainerStatus) -> Option<HealthStatus> {
     let health = container.health.as_ref();
     let health = health.filter(|_| container.state == TaskState::Running);
@@ -226,5 +253,29 @@ fn with_reason(state: &str, reason: &str) -> String {
     match reason {
         "" => state.to_owned(),
         reason => format!("{state}: {reason}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_container_that_does_not_run_has_the_state_that_ps_shows() {
+        let check = |state: &str, desired: &str, restarts: u32, expected: &str| {
+            let container: ContainerStatus = serde_json::from_value(json!({
+                "id": "c", "task": "t", "name": "web-1", "slot": 1, "at": 0, "current": true, "one_off": false,
+                "state": state, "desired": desired, "reason": "prepared",
+                "restarts": restarts, "restarted_after": "exit code 3",
+            }))
+            .unwrap();
+            assert_eq!(container_row(&container).cells[3], expected);
+        };
+        check("ready", "running", 4, "restarting: exit code 3");
+        check("ready", "ready", 0, "created");
+        check("ready", "running", 0, "starting");
+        check("running", "running", 4, "running");
     }
 }
