@@ -24,11 +24,16 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use parking_lot::Mutex;
 use wharfie_sys::if_exists;
 
 use super::address::{Family, is_interface_name};
 
 const OURS: &str = "7";
+
+/// Held while the settings are read and then written. The kernel does not serialize two writes of the
+/// global setting, and copies it to the interfaces only if it sees the value change.
+static SWITCH_LOCK: Mutex<()> = Mutex::new(());
 
 impl Family {
     fn conf_dir(self) -> PathBuf {
@@ -86,11 +91,38 @@ impl ForwardingGuard {
 /// Enables forwarding, unless another program already has. IPv6 forwarding is only enabled if a
 /// network has IPv6. The rules that isolate the host's other networks must be loaded first.
 pub(super) fn switch_on(ipv6: bool) -> io::Result<()> {
+    let _switching = SWITCH_LOCK.lock();
     switch_on_one(Family::V4)?;
+    switch_on_interfaces();
     if ipv6 {
         switch_on_one(Family::V6)?;
     }
     Ok(())
+}
+
+/// Returns the host's own interfaces that do not forward IPv4 packets.
+pub(super) fn disabled_interfaces() -> Vec<String> {
+    let mut disabled = interfaces(Family::V4);
+    disabled.retain(|name| !is_of_containers(name) && read(Family::V4, name) == "0");
+    disabled.sort();
+    disabled
+}
+
+/// For IPv4, the kernel asks only the interface on which a packet arrives. If another program has
+/// requested forwarding, the firewall does not guard the host's other networks, so their settings stay.
+fn switch_on_interfaces() {
+    let all = read(Family::V4, "all");
+    let mut names = interfaces(Family::V4);
+    names.push("default".to_owned());
+    for name in names {
+        if (all == OURS || name.starts_with("wh-")) && read(Family::V4, &name) == "0" {
+            tracing::warn!(
+                interface = name,
+                "IP forwarding was disabled; enabling it again"
+            );
+            write_or_warn(&Family::V4.switch_path(&name), &all);
+        }
+    }
 }
 
 fn switch_on_one(family: Family) -> io::Result<()> {
@@ -106,6 +138,7 @@ fn switch_on_one(family: Family) -> io::Result<()> {
 
 /// Disables forwarding, unless another program or another node on this machine needs it.
 pub(super) fn switch_off() -> io::Result<()> {
+    let _switching = SWITCH_LOCK.lock();
     if interfaces(Family::V4)
         .iter()
         .any(|name| name.starts_with("wh-"))
@@ -184,7 +217,7 @@ fn interfaces(family: Family) -> Vec<String> {
 /// [`super::address`]), or to another engine's containers or virtual machines. Those engines'
 /// bridges persist while the engine is stopped, and must work when it comes back, whether or not an
 /// agent is running.
-fn is_of_containers(interface: &str) -> bool {
+pub(super) fn is_of_containers(interface: &str) -> bool {
     const PREFIXES: [&str; 11] = [
         "wh-", "whv", "whx", "docker", "podman", "cni", "virbr", "vnet", "lxcbr", "lxdbr",
         "incusbr",

@@ -24,6 +24,8 @@ use tokio::process::Command;
 use tokio::time::timeout;
 use wharfie_sys::nfnetlink::{attribute, open, request, split_message};
 
+use super::address::Family;
+
 const IPTABLES_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// `NFT_MSG_GETCHAIN`, and the type of its reply.
@@ -87,14 +89,20 @@ pub(super) fn is_legacy_in_use() -> bool {
         .any(|backend| backend.names.is_some() && backend.is_in_use())
 }
 
-/// Returns the legacy ip6tables rules, which `nft` does not list. The result is empty if there are
-/// none or they cannot be read.
-pub(super) async fn legacy_ipv6_rules() -> String {
-    let [.., legacy_ipv6] = BACKENDS;
-    if !legacy_ipv6.is_in_use() {
-        return String::new();
+/// Returns the legacy rules of each family that has some, which `nft` does not list. Errors are only logged.
+pub(super) async fn legacy_rules() -> Vec<(Family, String)> {
+    let [_, ipv4, _, ipv6] = BACKENDS;
+    let mut listings = Vec::new();
+    for (family, backend) in [(Family::V4, ipv4), (Family::V6, ipv6)] {
+        if !backend.is_in_use() {
+            continue;
+        }
+        match backend.run(&["-w", "-S"], "").await {
+            Ok(rules) => listings.push((family, rules)),
+            Err(error) => tracing::warn!(error, "cannot check the rules of legacy iptables"),
+        }
     }
-    legacy_ipv6.run(&["-w", "-S"], "").await.unwrap_or_default()
+    listings
 }
 
 impl Backend {

@@ -24,6 +24,7 @@
 //! | [`firewall`], [`nftables`], [`table_monitor`] | rule text (pure), its writer, and notifications about changes by other programs |
 //! | [`forwarding`] | enables IP forwarding for containers only |
 //! | [`iptables`], [`firewall_conflict`] | other firewalls on this host: accepts our bridges, or warns |
+//! | [`obstacles`] | what keeps traffic from containers, for the node's health reports |
 //! | [`repair`], [`networkd`] | reverts changes made by other programs; keeps systemd-networkd away from our interfaces |
 //! | [`ports`], [`bound_port`], [`port_owner`] | binds published ports, and identifies the process that holds a port |
 //! | [`loopback_proxy`] | userland proxy for what the kernel cannot redirect: `::1`, and IPv6 to IPv4 |
@@ -72,7 +73,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use wharfie_model::assignment::{AssignedNetwork, AssignedOverlay};
-use wharfie_model::container::{Protocol, PublishedPort};
+use wharfie_model::container::PublishedPort;
 use wharfie_model::id::{ContainerId, NetworkId};
 use wharfie_sys::error_chain::ErrorChain;
 use wharfie_sys::namespace::NetworkNamespace;
@@ -126,6 +127,7 @@ mod loopback_proxy;
 mod netlink;
 pub mod networkd;
 mod nftables;
+mod obstacles;
 mod overlay;
 mod port_owner;
 mod ports;
@@ -181,6 +183,8 @@ pub struct Networks {
     change_lock: tokio::sync::RwLock<()>,
     /// Serializes changes to iptables.
     iptables_lock: tokio::sync::Mutex<()>,
+    /// Keeps an older reading of the other firewalls from replacing a newer one.
+    conflicts_lock: tokio::sync::Mutex<()>,
     /// Serializes changes to the WireGuard interface.
     wireguard_lock: tokio::sync::Mutex<()>,
     /// Socket of the process that serves the WireGuard interface on a kernel without WireGuard.
@@ -205,7 +209,9 @@ struct DriverState {
     source_address: SourceAddress,
     forwarding_guard: ForwardingGuard,
     http_listener: HttpListener,
-    conflicts: firewall_conflict::Conflicts,
+    conflicts: Arc<firewall_conflict::Conflicts>,
+    /// A sentence about an interface that still did not forward after the last repair.
+    not_forwarding: Option<String>,
     /// Warnings about other firewalls that have already been logged.
     logged_warnings: Vec<String>,
     /// The virtual addresses loaded in each container's namespace, with the PID of the run, because
@@ -277,6 +283,7 @@ impl Networks {
             bind_lock: Mutex::default(),
             change_lock: tokio::sync::RwLock::default(),
             iptables_lock: tokio::sync::Mutex::default(),
+            conflicts_lock: tokio::sync::Mutex::default(),
             wireguard_lock: tokio::sync::Mutex::default(),
             wireguard_socket: config.state_dir.with_file_name("wireguard.sock"),
             lost_interface_tx: watch::Sender::default(),
@@ -674,26 +681,6 @@ impl Networks {
             state.update_proxies();
         }
         Ok(Some(Connected { ports }))
-    }
-
-    /// Returns user-facing messages about conflicts with other firewalls on this host.
-    pub fn warnings(&self) -> Vec<String> {
-        self.warnings_with(Vec::new())
-    }
-
-    /// Like [`Self::warnings`], but also covers ports that containers without IPv6 are about to
-    /// publish on IPv6.
-    pub fn warnings_with(&self, mut proxied: Vec<(u16, Protocol)>) -> Vec<String> {
-        if !firewall_conflict::is_reachable_by_ipv6() {
-            return self.state().conflicts.warnings(&[]);
-        }
-        let state = self.state();
-        let held = state.held.values().flatten().chain(state.ingress.held());
-        proxied.extend(
-            held.filter(|held| held.proxies_remote_ipv6())
-                .map(|held| (held.port.port, held.port.protocol)),
-        );
-        state.conflicts.warnings(&proxied)
     }
 
     /// Returns the containers with interfaces or ports on this host. The caller disconnects any

@@ -9,9 +9,9 @@
 //! |---|---|
 //! | removes a bridge's address, its route or its ports (systemd-networkd) | adds them again |
 //! | enables IP forwarding | no longer blocks forwarding between the host's other networks: see [`forwarding`] |
-//! | disables IP forwarding (`sysctl -p` on a hardened host) | enables it again |
+//! | disables IP forwarding (`sysctl -p` on a hardened host), or on one interface | enables it again |
 //! | creates or flushes iptables rules (ufw, Docker) | accepts our bridges again: see [`iptables`] |
-//! | drops forwarded packets in its own nftables table | warns: see [`firewall_conflict`] |
+//! | drops packets in its own table | reports it: see [`obstacles`](super::obstacles) |
 //! | deletes the WireGuard interface, or kills the process that serves it | sets it up again |
 //! | deletes the parent of container interfaces (macvlan) | notifies the node, which reconnects the containers |
 
@@ -26,14 +26,13 @@ use nix::sys::socket::{
     AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, bind, recv, socket,
 };
 use tokio::io::unix::AsyncFd;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep};
 use wharfie_sys::error_chain::ErrorChain;
 
 use super::netlink::{BridgePortKind, Isolation, Link};
 use super::record::{ContainerRecord, InterfaceRecord, NetworkRecord};
 use super::table_monitor::{self, table_names};
 use super::{NetworkError, Networks, bridge, forwarding, iptables, kernel};
-use crate::firewall_conflict;
 
 /// Time to wait for further changes before checking, because a starting stack changes many
 /// interfaces.
@@ -131,6 +130,9 @@ fn drain(socket: &AsyncFd<OwnedFd>, is_relevant: impl Fn(&[u8]) -> bool) -> bool
 /// Runs until the networks are dropped. Begins with a check for changes from before this process started.
 pub(super) async fn run(networks: Weak<Networks>, changes: ChangeListener) {
     let mut change = HostChange::Tables;
+    let first_poll = Instant::now() + LEGACY_IPTABLES_INTERVAL;
+    let mut polls = interval_at(first_poll, LEGACY_IPTABLES_INTERVAL);
+    polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let Some(networks) = networks.upgrade() else {
             return;
@@ -140,11 +142,9 @@ pub(super) async fn run(networks: Weak<Networks>, changes: ChangeListener) {
             sleep(Duration::from_secs(1)).await;
         }
         drop(networks);
-        change = if iptables::is_legacy_in_use() {
-            let next = timeout(LEGACY_IPTABLES_INTERVAL, changes.next()).await;
-            next.unwrap_or(HostChange::Tables)
-        } else {
-            changes.next().await
+        change = tokio::select! {
+            change = changes.next() => change,
+            () = legacy_poll(&mut polls) => HostChange::Tables,
         };
         sleep(DEBOUNCE_INTERVAL).await;
         changes.drain_interfaces();
@@ -154,12 +154,20 @@ pub(super) async fn run(networks: Weak<Networks>, changes: ChangeListener) {
     }
 }
 
+/// Waits for a tick at which legacy iptables is in use. It may come into use at any time.
+async fn legacy_poll(polls: &mut Interval) {
+    polls.tick().await;
+    while !iptables::is_legacy_in_use() {
+        polls.tick().await;
+    }
+}
+
 impl Networks {
     /// Checks the networks and restores their settings.
     async fn repair(&self, change: HostChange) -> Result<(), NetworkError> {
-        if change == HostChange::Tables {
-            let conflicts = firewall_conflict::Conflicts::detect(&self.instance.table()).await;
-            self.state().conflicts = conflicts;
+        match change {
+            HostChange::Tables => self.read_firewalls().await,
+            HostChange::Interfaces => self.read_uplinks(),
         }
         self.log_conflicts();
         self.forget_lost_interfaces().await?;
@@ -182,7 +190,9 @@ impl Networks {
                 .await?;
         }
         let has_ipv6 = networks.values().any(NetworkRecord::has_ipv6);
-        forwarding::switch_on(has_ipv6).map_err(kernel("enable forwarding"))?;
+        let switched = forwarding::switch_on(has_ipv6);
+        self.read_forwarding();
+        switched.map_err(kernel("enable forwarding"))?;
         let links = self
             .netlink
             .links()

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use nix::sched::{CloneFlags, unshare};
 use wharfie_model::assignment::{AssignedInterface, AssignedIpv6, VirtualAddress};
-use wharfie_model::container::PublishMode;
+use wharfie_model::container::{Protocol, PublishMode};
 
 use super::*;
 

@@ -32,7 +32,7 @@ use super::uplink::outer_mtu;
 use super::{NetworkError, Networks, sysctl};
 
 /// The UDP port between nodes. WireGuard's usual one, 51820, is left to the host's own VPN.
-const PORT: u16 = 51830;
+pub(super) const PORT: u16 = 51830;
 /// The UDP port for VXLAN inside the interface.
 pub(super) const INNER_PORT: u16 = 4790;
 /// Keepalive interval that keeps a NAT mapping open from the side behind the NAT. wg(8) recommends

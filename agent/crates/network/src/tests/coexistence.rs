@@ -167,11 +167,123 @@ fn warns_of_another_firewall_that_drops_packets_of_containers() {
             !networks.warnings().is_empty()
         })
         .await;
+        assert_eq!(networks.forwarding_problems(), networks.warnings());
         run("nft insert rule inet own forward iifname \"wh-*\" accept");
+        run("nft insert rule inet own forward oifname \"wh-*\" accept");
         eventually("the warning disappears", async || {
             networks.warnings().is_empty()
         })
         .await;
+    });
+}
+
+/// Runs the commands that a message quotes.
+fn follow_advice(message: &str) {
+    for command in message.split('`').skip(1).step_by(2) {
+        run(command);
+    }
+}
+
+#[test]
+fn an_interface_that_stops_forwarding_is_repaired_or_reported() {
+    on_a_host(|| async {
+        let (networks, _directory) = driver().await;
+        let world = outside();
+        let net = network(1);
+        networks.ensure(&net).await.unwrap();
+        let web = connected(&networks, &net, 2, &[port(None, 8080)]).await;
+        let _web = web.serve("web", 80).await;
+        let is_reached = async || world.try_ask("192.0.2.1:8080").await.is_ok();
+        let bridge = networks.instance.bridge(&net.id);
+        for interface in ["uplink", &bridge] {
+            run(&format!(
+                "sysctl -qw net.ipv4.conf.{interface}.forwarding=0"
+            ));
+            eventually(interface, is_reached).await;
+        }
+        let is_reported = async || !networks.forwarding_problems().is_empty();
+        let is_quiet = async || networks.forwarding_problems().is_empty();
+        for damage in [
+            // From now on, the interfaces are the administrator's.
+            "sysctl -qw net.ipv4.ip_forward=1 net.ipv4.conf.uplink.forwarding=0",
+            "iptables -I FORWARD -j DROP",
+        ] {
+            run("iptables -P FORWARD DROP");
+            networks.accept_in_iptables().await;
+            networks.read_firewalls().await;
+            eventually("nothing is reported", is_quiet).await;
+            run(damage);
+            eventually(damage, is_reported).await;
+            follow_advice(&networks.forwarding_problems()[0]);
+            eventually("the advice works", is_reached).await;
+        }
+        eventually("nothing is reported", is_quiet).await;
+    });
+}
+
+#[test]
+fn a_port_of_the_ingress_is_reported_exactly_if_the_kernel_blocks_it() {
+    let nft = |policy: &str, rules: &str| {
+        format!(
+            "nft 'table inet own {{ set ports {{ type inet_service; elements = {{ 22, 443 }}; }}; \
+             chain web {{ tcp dport 80 accept; }}; chain input {{ type filter hook input priority 0; \
+             policy {policy}; iifname lo accept; ct state established,related accept; {rules}; }}; }}'"
+        )
+    };
+    let iptables = |program: &str, rule: &str| {
+        format!(
+            "{program} -P INPUT DROP && {program} -A INPUT -i lo -j ACCEPT && \
+             {program} -A INPUT -m conntrack --ctstate ESTABLISHED -j ACCEPT && {program} -A INPUT {rule}"
+        )
+    };
+    let mut firewalls = vec![
+        nft("drop", "tcp dport 22 accept; ip protocol icmp accept"),
+        nft("drop", "udp dport 80 accept; tcp dport @ports accept"),
+        nft("drop", "meta protocol vmap { ip : jump web, ip6 : accept }"),
+        nft("drop", "iifname uplink tcp dport != 80 ct state new accept"),
+        nft("accept", "tcp dport 1-100 counter reject; jump web"),
+    ];
+    for program in ["iptables", "iptables-legacy"] {
+        firewalls.push(iptables(
+            program,
+            "-p tcp -m multiport --dports 22,443 -j ACCEPT",
+        ));
+    }
+    on_a_host(|| async move {
+        let (networks, _directory) = driver().await;
+        let world = outside();
+        let _listeners = [80, 443].map(|it| std::net::TcpListener::bind(("0.0.0.0", it)).unwrap());
+        let connects = |port: u16| {
+            let pid = world.pid().to_string();
+            let script = format!("exec 3<>/dev/tcp/192.0.2.1/{port}");
+            let arguments = ["-t", &pid, "-n", "timeout", "1", "bash", "-c", &script];
+            Command::new("nsenter")
+                .args(arguments)
+                .output()
+                .unwrap()
+                .status
+                .success()
+        };
+        for firewall in firewalls {
+            let status = Command::new("sh").args(["-c", &firewall]).status();
+            // Not every kernel has the legacy tables.
+            if !status.unwrap().success() && firewall.contains("legacy") {
+                continue;
+            }
+            networks.read_firewalls().await;
+            let blocked = networks.blocked_ports();
+            assert!(!blocked.is_empty(), "{firewall}");
+            for port in [80, 443] {
+                if let Some(message) = blocked.get(&port) {
+                    assert!(!connects(port), "{firewall}: {message}");
+                    follow_advice(message);
+                }
+                eventually(&firewall, async || connects(port)).await;
+            }
+            networks.read_firewalls().await;
+            assert_eq!(networks.blocked_ports(), BTreeMap::new(), "{firewall}");
+            run("nft add table inet own ; delete table inet own");
+        }
     });
 }
 
