@@ -8,6 +8,8 @@
 //! also records what each receiver has accepted, so the next sender does not repeat it.
 
 mod certificates;
+mod nodes;
+mod services;
 mod sources;
 mod tracker;
 mod updates;
@@ -38,6 +40,9 @@ pub fn firing(state: &State, now: Timestamp, validity: ReadValidity) -> Vec<Aler
     let nodes = || state.nodes.values();
     let mut alerts: Vec<Alert> = nodes().filter_map(|node| lost(node)).collect();
     alerts.extend(nodes().filter_map(|node| full_disk(node)));
+    alerts.extend(nodes::unreachable(state));
+    alerts.extend(nodes::failed_plugins(state));
+    alerts.extend(services::failing(state, now));
     let updates = updates::failed(state);
     alerts.extend(sources::failed(state, &updates));
     alerts.extend(updates);

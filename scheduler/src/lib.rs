@@ -40,11 +40,13 @@
 
 pub mod alerts;
 pub mod assignment;
+mod availability;
 pub mod backups;
 pub mod control_plane;
 pub mod drain;
 pub mod plan;
 pub mod raft;
+pub mod reachability;
 pub mod reconcile;
 pub mod scope;
 pub mod state;

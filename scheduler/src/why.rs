@@ -21,7 +21,6 @@ use serde::{Deserialize, Serialize};
 use wharfie_model::data::Data;
 use wharfie_model::id::{ContainerId, NodeId};
 use wharfie_model::node::{Node, NodeState};
-use wharfie_model::node_health::UnpublishedPort;
 use wharfie_model::rollout::RolloutPhase;
 use wharfie_model::schedule::JobState;
 use wharfie_model::service::Service;
@@ -39,6 +38,7 @@ use crate::reconcile::slot;
 use crate::reconcile::{data, disruption};
 use crate::state::State;
 use crate::status::{self, ServicePhase};
+use crate::{availability, reachability};
 
 /// Number of failures listed; more rarely help.
 pub const FAILURES: usize = 5;
@@ -49,7 +49,7 @@ pub const FAILURES: usize = 5;
 pub struct Why {
     pub stack: String,
     pub service: String,
-    /// Desired containers.
+    /// Desired containers, including those that were killed.
     pub wanted: u32,
     pub running: u32,
     pub phase: ServicePhase,
@@ -163,10 +163,13 @@ pub fn of(state: &State, stack: &str, name: &str) -> Option<Why> {
     let (nodes, unschedulable) = nodes(state, service);
     // During an update a slot may have two running containers.
     let running_slots: BTreeSet<u32> = running(state, service).map(|task| task.slot).collect();
+    let killed = availability::killed(state, service).count();
     Some(Why {
         stack: stack.to_owned(),
         service: name.to_owned(),
-        wanted: summary.wanted,
+        wanted: summary
+            .wanted
+            .saturating_add(u32::try_from(killed).unwrap_or(u32::MAX)),
         running: u32::try_from(running_slots.len()).unwrap_or(u32::MAX),
         phase: summary.phase,
         reason: summary.reason,
@@ -230,9 +233,6 @@ fn warnings(state: &State, service: &Service) -> Vec<String> {
         let failure = state.certificates.get(host)?.failure.as_ref()?;
         Some(format!("no new certificate for {host}: {}", failure.reason))
     });
-    let refusals = (service.spec.routes.iter()).filter_map(|route| {
-        Some(route.refusal(&crate::assignment::rule_problem(state, service, route)?))
-    });
     let rollback = (service.rollout.phase == RolloutPhase::RolledBack).then(|| {
         format!(
             "the last update was rolled back: {}",
@@ -243,7 +243,6 @@ fn warnings(state: &State, service: &Service) -> Vec<String> {
         .into_iter()
         .cloned()
         .chain(certificates)
-        .chain(refusals)
         .chain(rollback)
         .chain(service.failed_targets().filter_map(|(node, reason)| {
             let node = state.nodes.get(node)?.name();
@@ -254,23 +253,12 @@ fn warnings(state: &State, service: &Service) -> Vec<String> {
         .chain(disruption::exhausted(state, service).map(|error| {
             format!("no other replica is stopped for an update, drain, move or restart: {error}")
         }))
-        .chain(unpublished_ports(state, service))
-        .collect()
-}
-
-/// Returns the nodes that do not accept connections on one of the service's published ports.
-fn unpublished_ports(state: &State, service: &Service) -> Vec<String> {
-    let is_own = |unpublished: &&UnpublishedPort| {
-        service.spec.container.ports.iter().any(|port| {
-            port.ingress_port() == Some(unpublished.port) && port.protocol == unpublished.protocol
-        })
-    };
-    let ready = (state.nodes.values()).filter(|node| node.state() == NodeState::Ready);
-    ready
-        .flat_map(|node| {
-            let ports = node.health.host.unpublished_ports.iter().filter(is_own);
-            ports.map(|port| format!("not reachable through {}: {}", node.name(), port.error))
-        })
+        .chain(reachability::of_containers(state, service))
+        .chain(reachability::through_nodes(state, service))
+        .chain(
+            availability::killed(state, service)
+                .map(|slot| availability::kill_notice(service, slot)),
+        )
         .collect()
 }
 
@@ -326,7 +314,8 @@ fn waiting(state: &State, service: &Service) -> Vec<Waiting> {
         .collect()
 }
 
-fn waiting_container(state: &State, task: &Task) -> Waiting {
+/// Explains a container that should run, but is not known to.
+pub(crate) fn waiting_container(state: &State, task: &Task) -> Waiting {
     let status = &task.status;
     let restart = restart::pending_restart(state, task);
     let (state_shown, since, reason) = match down_node(state, task) {

@@ -2,10 +2,12 @@
 
 use std::fs;
 use std::sync::mpsc::Receiver;
+use std::time::{Duration, Instant};
 
 use crate::monitoring::receive;
 use crate::support::cluster::{Cluster, secs};
-use crate::support::{Host, PATIENCE, eventually};
+use crate::support::{Host, PATIENCE, eventually, try_until};
+use crate::swarm::docker;
 
 const WEB: &str = "
 services:
@@ -165,3 +167,148 @@ services:
       ingress: [{host: app.example.com, port: 80, tls: {certificate: cert, key: key}}]
 secrets: {cert: {file: cert.pem}, key: {file: key.pem}}
 ";
+
+/// Waits until `alert ls` has all of these texts, or no alert if there are none. Returns the output.
+#[track_caller]
+pub(crate) fn alerts(host: &Host, expected: &[&str]) -> String {
+    let shown = try_until(Instant::now() + secs(120), || {
+        // Some alerts take half a minute, during which other tests need the CPU.
+        std::thread::sleep(Duration::from_millis(200));
+        let shown = host.wharfie("alert ls").succeeds().stdout;
+        let is_right = match expected {
+            [] => shown.lines().count() == 1,
+            _ => expected.iter().all(|text| shown.contains(text)),
+        };
+        if is_right { Ok(shown) } else { Err(shown) }
+    });
+    shown.unwrap_or_else(|shown| panic!("expected {expected:?}:\n{shown}"))
+}
+
+const OUTAGES: &str = "
+x-app: &app {image: 'busybox:1.35', init: true, command: sleep 1000}
+services:
+  crashes: {<<: *app, command: sh -c 'sleep 1; exit 3', restart: always}
+  exits: {<<: *app, command: sh -c 'sleep 2; exit 4'}
+  killed: {<<: *app, deploy: {replicas: 2}}
+  local: {<<: *app, command: 'httpd -f -p 127.0.0.1:80', ports: ['8080:80']}
+  cut: {<<: *app, command: httpd -f, ports: ['8081:80'], cap_add: [NET_ADMIN]}
+  mute: {<<: *app, command: 'nc -ll -p 80 -e true', x-wharfie: {ingress: [{host: mute.test, port: 80}]}}
+  migrate: {<<: *app, command: 'true'}
+  sleeps:
+    <<: *app
+    command: httpd -f
+    depends_on: {migrate: {condition: service_completed_successfully}}
+    x-wharfie:
+      ingress: [{host: app.test, port: 80}]
+      autoscale: {min: 0, max: 1, scale_down_after: 5s}
+";
+
+#[test]
+fn a_service_that_is_down_is_an_alert_whatever_the_cause() {
+    let host = Host::new();
+    // Whether `up` sees the first exits depends on the machine's speed.
+    host.compose("app", OUTAGES, "up -d");
+    alerts(
+        &host,
+        &["app_crashes is in a crash loop", "app_exits is down"],
+    );
+    docker(&host, "kill app-killed-1").succeeds();
+    docker(&host, "exec app-cut-1 ip link delete eth0").succeeds();
+    let requests = try_until(Instant::now() + secs(120), || {
+        host.shell("sleep 1; curl -s --max-time 5 -H 'Host: mute.test' http://127.0.0.1/");
+        let shown = host.wharfie("alert ls").succeeds().stdout;
+        (shown.contains("requests for mute.test fail").then_some(())).ok_or(shown)
+    });
+    requests.unwrap();
+    let shown = alerts(
+        &host,
+        &[
+            "app_killed has 1 of 2 replicas",
+            "app-local-1 does not listen on port 80",
+            "app-cut-1 has lost its network interface",
+        ],
+    );
+    assert!(
+        !shown.contains("app_migrate") && !shown.contains("app_sleeps"),
+        "{shown}"
+    );
+    host.wharfie("-p app why killed").says("1 of 2 running");
+
+    host.wharfie("-p app stop -t0 crashes exits killed local cut mute")
+        .succeeds();
+    alerts(&host, &[]);
+    let ingress = "$(pgrep -f '^wharfie-ingress' --ns $$ --nslist mnt)";
+    host.shell(&format!("kill -STOP {ingress}")).succeeds();
+    alerts(&host, &["the HTTP ingress is not responding"]);
+    host.shell(&format!("kill -CONT {ingress}")).succeeds();
+    host.wharfie("-p app rm -f migrate").succeeds();
+    alerts(&host, &["app_sleeps cannot wake up"]);
+    host.wharfie("-p app down -t0").succeeds();
+}
+
+const DOMAIN: &str = "
+services:
+  web:
+    image: busybox:1.35
+    init: true
+    command: sh -c 'echo hello >/tmp/index.html && exec httpd -f -h /tmp'
+    deploy: {placement: {constraints: [node.role==manager]}}
+    x-wharfie: {ingress: [{host: app.test, port: 80}]}
+";
+
+#[test]
+fn a_firewall_that_denies_by_default_is_reported_with_the_commands_that_open_it() {
+    let cluster = Cluster::of(1, 1);
+    let (manager, worker) = (cluster.host(0), cluster.host(1));
+    worker
+        .shell(
+            "nft 'table inet own { chain input { type filter hook input priority 0; policy drop; \
+             iifname lo accept; ct state established accept; tcp dport { 22, 2377 } accept; }; }'",
+        )
+        .succeeds();
+    manager
+        .shell(
+            "iptables -A INPUT -i lo -j ACCEPT && iptables -A INPUT -p tcp --dport 2377 -j ACCEPT && \
+             iptables -A INPUT -m conntrack --ctstate ESTABLISHED -j ACCEPT && iptables -P INPUT DROP",
+        )
+        .succeeds();
+    let commands = [
+        (manager, "iptables -I INPUT -p tcp --dport 80 -j ACCEPT"),
+        (worker, "nft insert rule inet own input tcp dport 80 accept"),
+        (manager, "iptables -I INPUT -p udp --dport 4789 -j ACCEPT"),
+        (
+            worker,
+            "nft insert rule inet own input udp dport 4789 accept",
+        ),
+    ];
+    let up = || manager.compose("app", DOMAIN, "up -d --wait").succeeds();
+    up().says(commands[0].1);
+    let shown = alerts(manager, &commands.map(|(_, command)| command));
+    assert!(
+        shown.contains("app.test") && !shown.contains("port 443"),
+        "{shown}"
+    );
+    for ran in [
+        up(),
+        manager.wharfie("-p app why web"),
+        manager.wharfie("ingress ls"),
+    ] {
+        ran.says("not reachable through node1").says(commands[1].1);
+    }
+    manager.wharfie("node ls").says("blocked port");
+
+    for (host, command) in commands {
+        host.shell(command).succeeds();
+    }
+    alerts(manager, &[]);
+    for address in [0, 1].map(|index| cluster.address(index)) {
+        let request = format!("curl -s --max-time 2 -H 'Host: app.test' http://{address}/");
+        eventually("the domain answers", || {
+            let ran = cluster.switch().shell(&request);
+            (ran.stdout == "hello\n")
+                .then_some(())
+                .ok_or_else(|| ran.to_string())
+        });
+    }
+    manager.wharfie("-p app down -t0").succeeds();
+}

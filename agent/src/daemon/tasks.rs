@@ -38,6 +38,7 @@ use wharfie_host::monitoring::host_health::{self, HealthChecks};
 use wharfie_host::node_info::OwnDescription;
 use wharfie_host::node_readiness::{self, ReadinessInputs};
 use wharfie_host::reachability::{self, ProbeChannels};
+use wharfie_host::serving::{self, ServingProblems};
 use wharfie_host::{Drivers, LinuxHost, peers};
 use wharfie_model::assignment::Assignment;
 use wharfie_model::id::NodeId;
@@ -202,7 +203,10 @@ impl Tasks {
             config.drivers.networks.clone(),
             config.own_description.clone(),
         );
+        let (serving_tx, serving_rx) = watch::channel(ServingProblems::default());
         let health_checks = HealthChecks {
+            plugins: config.context.plugins.clone(),
+            serving_rx,
             directories: config.checked_directories,
             networks: config.drivers.networks.clone(),
             host_shutdown: config.context.host_shutdown.clone(),
@@ -290,6 +294,7 @@ impl Tasks {
             );
             background.spawn(node_readiness::run(settings.address, inputs).boxed());
         }
+        background.spawn(serving::run(host.clone(), manager.clone(), serving_tx).boxed());
         background.spawn(host_health::run(health_checks).boxed());
         background.spawn(config.monitoring.run(config.metrics).boxed());
         background.spawn(async move { config.own_description.watch_routes().await }.boxed());

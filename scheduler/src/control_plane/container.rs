@@ -79,6 +79,7 @@ pub(super) fn create(
         versions: BTreeMap::from([(1, spec)]),
         stopped_slots: BTreeSet::from([SLOT]),
         removed_slots: BTreeSet::new(),
+        killed_slots: BTreeSet::new(),
         stop: StopRequest::default(),
         removal: None,
         rollout: Rollout::default(),
@@ -370,9 +371,11 @@ pub(super) fn stop(
     request: StopRequest,
 ) -> Result<Reply, CommandError> {
     let task = find(draft.state(), id)?;
+    let is_killed = request == StopRequest::kill() && is_active_replica(draft.state(), &task);
     if let Some(service) = draft.state().service_of(&task).cloned() {
         services::update(draft, &service, |service| {
             service.stopped_slots.insert(task.slot);
+            service.killed_slots.extend(is_killed.then_some(task.slot));
             service.stop = request.clone();
         });
     }
@@ -390,6 +393,13 @@ pub(super) fn stop(
         }
     }
     Ok(Reply::Done)
+}
+
+/// Returns whether the container is a service's replica that is up, and that nobody has stopped.
+fn is_active_replica(state: &State, task: &Task) -> bool {
+    services::is_up(task)
+        && (state.service_of(task))
+            .is_some_and(|it| !it.is_standalone() && !it.stopped_slots.contains(&task.slot))
 }
 
 pub(super) fn restart(
@@ -433,8 +443,18 @@ pub(super) fn remove(
     for other in successors.cloned().collect::<Vec<_>>() {
         draft.desire(&other, DesiredState::Remove, Some(&StopRequest::default()));
     }
+    let is_killed = running == RunningContainers::Kill && is_active_replica(draft.state(), &task);
     services::remove_task(draft, &task, running, volumes);
     let service = draft.state().service_of(&task).cloned();
+    // During an update, another container may go on serving in the slot.
+    if let Some(service) = &service
+        && is_killed
+        && service.stopped_slots.contains(&task.slot)
+    {
+        services::update(draft, service, |service| {
+            service.killed_slots.insert(task.slot);
+        });
+    }
     if let Some(service) = service.filter(|service| service.is_standalone()) {
         let request = StopRequest {
             remove_volumes: volumes != Volumes::Keep,

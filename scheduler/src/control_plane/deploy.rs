@@ -893,6 +893,7 @@ fn new_service(draft: &mut Draft<'_>, stack: &str, spec: &ServiceSpec, options: 
         versions: BTreeMap::from([(1, spec)]),
         stopped_slots: BTreeSet::new(),
         removed_slots: BTreeSet::new(),
+        killed_slots: BTreeSet::new(),
         stop: StopRequest::default(),
         removal: None,
         rollout: Rollout::default(),

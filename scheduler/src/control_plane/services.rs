@@ -206,6 +206,7 @@ pub(super) fn stop_service(
             service.stop = request.clone();
         }
         service.stopped_slots.extend(&slots);
+        service.killed_slots.clear();
     });
     Ok(())
 }

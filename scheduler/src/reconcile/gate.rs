@@ -244,7 +244,7 @@ pub(super) fn of_new_version(state: &State, service: &Service) -> Gate {
 }
 
 /// Returns whether an update or a rollback is in progress.
-pub(super) fn is_updating(service: &Service) -> bool {
+pub(crate) fn is_updating(service: &Service) -> bool {
     matches!(
         service.rollout.phase,
         RolloutPhase::Updating | RolloutPhase::RollingBack

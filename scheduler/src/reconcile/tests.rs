@@ -13,6 +13,7 @@ mod global;
 mod mode_changes;
 mod network_changes;
 mod older_containers;
+mod outages;
 mod overlapping_commands;
 mod published_ports;
 mod rebalance;

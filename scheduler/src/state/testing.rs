@@ -58,6 +58,7 @@ pub(crate) fn service(name: &str) -> Service {
         versions: BTreeMap::new(),
         stopped_slots: BTreeSet::new(),
         removed_slots: BTreeSet::new(),
+        killed_slots: BTreeSet::new(),
         stop: StopRequest::default(),
         removal: None,
         rollout: Rollout::default(),

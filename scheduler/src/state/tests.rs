@@ -105,6 +105,7 @@ fn service(number: u8, version: u64, replicas: u32, memory: u64) -> Arc<Service>
         versions: BTreeMap::from([(version, spec)]),
         stopped_slots: BTreeSet::new(),
         removed_slots: BTreeSet::new(),
+        killed_slots: BTreeSet::new(),
         stop: StopRequest::default(),
         removal: None,
         rollout: Rollout::default(),

@@ -4,6 +4,7 @@ use std::fs;
 
 use serde_json::{Value, json};
 
+use crate::alerts::alerts;
 use crate::support::cluster::Cluster;
 use crate::support::docker::{self, Dockerd};
 use crate::support::storage::{Server, Storage};
@@ -135,9 +136,13 @@ fn a_plugin_runs_on_all_nodes_or_on_none_and_survives_their_crashes() {
     wait_for_data(cluster.host(0));
     assert_eq!(cluster.pid_of(1, "app-db-1"), pid);
     cluster.power_off(1);
+    let (files, away) = (storage.path("files"), storage.path("away"));
+    fs::rename(&files, &away).unwrap();
     cluster.boot(1);
     cluster.start(1);
     let host = cluster.host(0);
+    alerts(host, &["Plugin rclone:latest has failed", "on node1"]);
+    fs::rename(&away, &files).unwrap();
     wait_for_data(host);
 
     host.wharfie("plugin disable -f rclone").succeeds();

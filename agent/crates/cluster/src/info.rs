@@ -31,7 +31,7 @@ pub fn node(state: &State, raft_status: &RaftStatus, own: &NodeId, row: &Node) -
 fn view(
     state: &State,
     raft_status: &RaftStatus,
-    conditions: &NodeConditions,
+    conditions: &NodeConditions<'_>,
     own: &NodeId,
     row: &Node,
 ) -> NodeView {

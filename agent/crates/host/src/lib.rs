@@ -17,6 +17,7 @@
 //! | [`hidden_files`] | the files that an image's `VOLUME` hides |
 //! | [`hosts`] | the contents of `/etc/hosts` (pure) |
 //! | [`reachability`] | probes of the overlay networks |
+//! | [`serving`] | checks that the HTTP ingress and the containers listen for their clients |
 //! | [`load`] | load reports for the leader |
 //! | [`peers`], [`routing`] | detects dead hosts, and takes their containers out of the load balancers |
 //! | [`node_info`] | the description of this machine for its registration |
@@ -62,6 +63,7 @@ pub mod reachability;
 mod readiness;
 mod routing;
 mod run;
+pub mod serving;
 mod share;
 
 pub use api_socket::ApiSockets;

@@ -89,6 +89,20 @@ impl Plugins {
         self.statuses.lock().clone()
     }
 
+    /// Returns the last error of each enabled plugin that does not run, by name.
+    pub fn failures(&self) -> BTreeMap<String, String> {
+        let statuses = self.statuses();
+        let enabled = self.assigned().into_iter().filter(|it| it.is_enabled);
+        enabled
+            .filter_map(|it| {
+                Some((
+                    it.name.clone(),
+                    statuses.get(&id_of(&it.name))?.error.clone()?,
+                ))
+            })
+            .collect()
+    }
+
     /// Runs for the lifetime of the node. Each plugin has its own task, so a slow one delays no other.
     pub async fn run(self: Arc<Self>) {
         let (mut assignments, mut supervisors) = (self.assignment_rx.clone(), JoinSet::new());

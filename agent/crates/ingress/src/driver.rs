@@ -136,14 +136,22 @@ impl IngressProcess {
 
     /// Returns the reasons why this host cannot serve requests, as sentences.
     pub async fn problems(&self) -> Vec<String> {
-        let state = self.state.lock().await;
+        let mut state = self.state.lock().await;
         match &state.applied {
             Some(applied) if !applied.routes.is_empty() => match self.configure(applied).await {
-                Ok(applied) => applied.problems,
+                Ok(applied) => {
+                    state.problems.clone_from(&applied.problems);
+                    applied.problems
+                }
                 Err(error) => vec![format!("the HTTP ingress is not responding: {error}")],
             },
             Some(_) | None => Vec::new(),
         }
+    }
+
+    /// Returns whether the process had [problems](Self::problems) when it was last configured.
+    pub async fn had_problems(&self) -> bool {
+        !self.state.lock().await.problems.is_empty()
     }
 
     /// Returns the request counts so far, or `None` if no service has a domain or the process does

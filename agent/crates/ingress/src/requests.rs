@@ -33,6 +33,9 @@ pub struct ServiceRequests {
     pub by_duration: [u64; DURATION_BOUNDS.len() + 1],
     /// The sum of all durations.
     pub seconds: f64,
+    /// The responses with status 502, 503 or 504.
+    #[serde(default)]
+    pub gateway_errors: u64,
 }
 
 /// Request counts, keyed by the route's name.
@@ -61,6 +64,7 @@ impl RequestCounters {
         if let Some(count) = requests.by_status.get_mut(class.saturating_sub(1)) {
             *count += 1;
         }
+        requests.gateway_errors += u64::from(matches!(status.as_u16(), 502..=504));
         let seconds = duration.as_secs_f64();
         let above = DURATION_BOUNDS.partition_point(|bound| *bound < seconds);
         if let Some(count) = requests.by_duration.get_mut(above) {

@@ -137,6 +137,19 @@ impl HttpRoute {
         self.port.is_none() && self.rules.redirect.is_none()
     }
 
+    /// Returns the host ports that clients must reach. A domain that waits for its first certificate
+    /// from an ACME authority is served over plain HTTP, which is also how the authority validates it.
+    pub fn host_ports(&self) -> &'static [u16] {
+        match self.tls {
+            RouteTls::Off if self.rules.passthrough => &INGRESS_PORTS[1..],
+            RouteTls::Off => &INGRESS_PORTS[..1],
+            RouteTls::Acme => &INGRESS_PORTS,
+            RouteTls::AcmeDns | RouteTls::Internal | RouteTls::Secrets { .. } => {
+                &INGRESS_PORTS[1..]
+            }
+        }
+    }
+
     /// Returns the warning for a route whose rules cannot be applied.
     pub fn refusal(&self, reason: &str) -> String {
         let (host, path) = (&self.host, self.path.trim_end_matches('/'));

@@ -1,9 +1,9 @@
-//! The health of a node beyond its heartbeat: disk, memory, clock and published ports.
+//! The health of a node beyond its heartbeat: disk, memory, clock, plugins, and the way of clients to containers.
 //!
 //! Nodes report thresholds that they have crossed, not current readings, so that the replicated state changes only when a
 //! problem begins or ends.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::container::Protocol;
 use super::data::Data;
 use super::fencing::Fence;
+use super::id::TaskId;
 use super::quantity::{Bytes, plural};
 use super::rebalance::Arrival;
 use super::time::Timestamp;
@@ -69,6 +70,27 @@ pub struct HostProblems {
     /// Available memory is below this threshold, in bytes.
     pub memory_below: Option<u64>,
     pub unpublished_ports: Vec<UnpublishedPort>,
+    /// The ports of the HTTP ingress that the host's firewall closes, each with a sentence that says how to
+    /// open it. They are reported before a domain needs them, so that the first deployment can warn.
+    pub blocked_ports: BTreeMap<u16, String>,
+    /// Why the host does not forward packets to its containers, as sentences.
+    pub forwarding: Vec<String>,
+    /// Why the HTTP ingress cannot serve its domains, as sentences.
+    pub ingress: Vec<String>,
+    /// The routes whose requests all fail although they have containers, such as `app.example.com/api`.
+    pub failing_routes: BTreeSet<String>,
+    pub unreachable_tasks: BTreeMap<TaskId, TaskObstacle>,
+    /// The last error of each enabled plugin that does not run, by name.
+    pub failed_plugins: BTreeMap<String, String>,
+}
+
+/// Why a task that counts as serving cannot accept the clients of its domains or published ports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum TaskObstacle {
+    /// Nothing listens on this container port.
+    ClosedPort(u16),
+    NoNetwork,
 }
 
 /// A file system of the node on which new containers are likely to fail.
@@ -108,6 +130,17 @@ pub enum NodeCondition {
         seconds: i64,
     },
     PortConflict(UnpublishedPort),
+    /// One of [`HostProblems::blocked_ports`] that a domain needs.
+    BlockedPort {
+        port: u16,
+        message: String,
+    },
+    NoForwarding(String),
+    IngressFailure(String),
+    /// The error is left out, because it quotes the plugin's log.
+    PluginFailure {
+        name: String,
+    },
     ShuttingDown,
 }
 
@@ -130,6 +163,10 @@ impl NodeCondition {
             Self::MemoryPressure { .. } => "memory pressure",
             Self::ClockSkew { .. } => "clock skew",
             Self::PortConflict(_) => "port conflict",
+            Self::BlockedPort { .. } => "blocked port",
+            Self::NoForwarding(_) => "no forwarding",
+            Self::IngressFailure(_) => "ingress failure",
+            Self::PluginFailure { .. } => "plugin failure",
             Self::ShuttingDown => "shutting down",
         }
     }
@@ -152,6 +189,12 @@ impl fmt::Display for NodeCondition {
                 DiskProblem::ReadOnly => write!(f, "the file system of {path} is read-only"),
             },
             Self::ShuttingDown => f.write_str("the host is shutting down"),
+            Self::BlockedPort { message, .. }
+            | Self::NoForwarding(message)
+            | Self::IngressFailure(message) => f.write_str(message),
+            Self::PluginFailure { name } => {
+                write!(f, "plugin {name} has failed: see `wharfie alert ls`")
+            }
             Self::MemoryPressure { below } => {
                 write!(f, "less than {} of memory is available", Bytes(*below))
             }

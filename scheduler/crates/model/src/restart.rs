@@ -8,7 +8,7 @@ use super::time::Timestamp;
 use crate::task_report::RestartCount;
 
 /// A run of this length counts as successful, however it ended.
-const MIN_SUCCESSFUL_RUN: Duration = Duration::from_secs(10);
+pub const MIN_SUCCESSFUL_RUN: Duration = Duration::from_secs(10);
 const MAX_RESTART_BACKOFF: Duration = Duration::from_secs(60);
 
 /// The next run of an exited container.

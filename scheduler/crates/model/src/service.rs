@@ -367,6 +367,10 @@ pub struct Service {
     /// The stopped slots whose container a user has removed. `start` leaves them empty.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub removed_slots: BTreeSet<u32>,
+    /// The stopped slots whose container was killed, although nobody stopped the service. They count
+    /// as missing replicas.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub killed_slots: BTreeSet<u32>,
     /// Signal and grace period for the stopped slots.
     pub stop: StopRequest,
     /// Set by a removal; the row is removed with the last container.
@@ -420,6 +424,7 @@ impl Service {
     pub fn clear_stopped_slots(&mut self) {
         self.stopped_slots.clear();
         self.removed_slots.clear();
+        self.killed_slots.clear();
     }
 
     /// Allows these slots to have a running container again.
@@ -427,6 +432,7 @@ impl Service {
         for slot in slots {
             self.stopped_slots.remove(&slot);
             self.removed_slots.remove(&slot);
+            self.killed_slots.remove(&slot);
         }
     }
 

@@ -203,6 +203,17 @@ pub struct StopRequest {
     pub failure: Option<Box<LastFailure>>,
 }
 
+impl StopRequest {
+    /// Returns the request of `docker kill`.
+    pub fn kill() -> Self {
+        Self {
+            signal: Some("SIGKILL".to_owned()),
+            grace_seconds: Some(0),
+            ..Self::default()
+        }
+    }
+}
+
 /// The last failure of a container that leaves its service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

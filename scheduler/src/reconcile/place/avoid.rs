@@ -60,7 +60,13 @@ impl AvoidedNodes {
                         Severity::Degraded
                     }
                     // Clients reach a container there through the other nodes.
-                    NodeCondition::PortConflict(_) => continue,
+                    NodeCondition::PortConflict(_)
+                    | NodeCondition::BlockedPort { .. }
+                    | NodeCondition::IngressFailure(_) => continue,
+                    // Only some services are affected.
+                    NodeCondition::NoForwarding(_) | NodeCondition::PluginFailure { .. } => {
+                        continue;
+                    }
                     // The node is not eligible at all.
                     NodeCondition::ShuttingDown => continue,
                 };

@@ -521,3 +521,22 @@ fn a_single_host_keeps_the_network_of_a_sleeping_service() {
     let assignment = AssignmentInputs::read(&site.fleet.state).assignment(&NodeId::new("n1"), 0);
     assert_eq!((assignment.tasks.len(), assignment.networks.len()), (0, 1));
 }
+
+#[test]
+fn a_service_that_sleeps_is_an_alert_only_if_it_cannot_wake() {
+    let file = |image: &str| format!("migrate {image} job 1/1\nweb v1 needs migrate:completed");
+    let titles = |site: &Site| super::outages::titles(&site.fleet);
+    let mut site = Site::asleep(&file("m1"));
+    assert_eq!(titles(&site), "");
+    site.fleet.fates.insert("m2".into(), Fate::Crashes);
+    site.up(&file("m2"));
+    assert_eq!(titles(&site), "Service shop_web cannot wake up");
+
+    let mut site = Site::asleep("web v1");
+    site.fleet.fates.insert("v1".into(), Fate::Pulls);
+    site.requests = 1;
+    site.run(100);
+    assert_eq!(titles(&site), "");
+    site.run(30);
+    assert_eq!(titles(&site), "Service shop_web is down");
+}

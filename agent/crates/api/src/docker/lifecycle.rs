@@ -155,12 +155,7 @@ pub(crate) async fn kill(context: &Context, request: &ApiRequest, id: &str) -> A
     }
     if signal == nix::libc::SIGKILL {
         // Treat this as a stop, so that the restart policy does not restart the container.
-        let stop = StopRequest {
-            signal: Some("SIGKILL".into()),
-            grace_seconds: Some(0),
-            ..StopRequest::default()
-        };
-        stop_and_wait(context, &container.id, stop).await?;
+        stop_and_wait(context, &container.id, StopRequest::kill()).await?;
     } else {
         context.containers.signal(&container.id, signal).await?;
         // For SIGKILL, the event is derived from the state change.

@@ -329,6 +329,9 @@ impl Prepared {
         }
         let keeps_orphans = options.orphans == Orphans::Keep;
         let has_routes = (stack.services.values()).any(|service| !service.routes.is_empty());
+        if has_routes {
+            warnings.extend(super::ingress::firewall_warnings(context, &stack).await);
+        }
         let name = stack.name.clone();
         warnings.extend(scheduler::backups::before_update::warnings(
             &context.state(),

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use scheduler::assignment::{ServedRoute, given_certificate, served_routes};
+use scheduler::reachability;
 use scheduler::reconcile::slot;
 use scheduler::state::State;
 use wharfie_api_types::x::container::FreezerState;
@@ -12,6 +13,7 @@ use wharfie_api_types::x::ingress::{CertificateStatus, IngressStatus, RouteStatu
 use wharfie_ingress::{check_certificate, preference};
 use wharfie_model::http_route::{HttpRoute, RouteTls};
 use wharfie_model::id::ContainerId;
+use wharfie_model::stack::Stack;
 use wharfie_model::time::Timestamp;
 use wharfie_sys::certificate::validity;
 use wharfie_sys::clock::wall_time;
@@ -53,9 +55,11 @@ pub(super) async fn status(context: &Context) -> ApiResult<Json<IngressStatus>> 
         }
     }
     routes.sort_by(|one, other| (&one.host, &one.path).cmp(&(&other.host, &other.path)));
+    let mut problems = context.http_ingress.problems().await;
+    problems.extend(reachability::blocked_ports(&state));
     Ok(Json(IngressStatus {
         routes,
-        problems: context.http_ingress.problems().await,
+        problems,
         local_root: (state.local_authority.as_ref()).map(|it| it.certificate.clone()),
     }))
 }
@@ -72,6 +76,13 @@ async fn paused(context: &Context, state: &State) -> BTreeSet<ContainerId> {
         .filter(|(_, details)| details.freezer == FreezerState::Frozen)
         .map(|(id, _)| id)
         .collect()
+}
+
+/// Returns warnings about the firewalls that would keep clients from a stack's domains.
+pub(super) async fn firewall_warnings(context: &Context, stack: &Stack) -> Vec<String> {
+    context.networks.read_firewalls().await;
+    let own = (&context.node, &context.networks.blocked_ports());
+    reachability::firewall_warnings(&context.state(), stack, own)
 }
 
 /// Returns warnings about a stack's certificates that clients will not get or will not accept once

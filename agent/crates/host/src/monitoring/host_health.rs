@@ -1,4 +1,4 @@
-//! Checks the disks, the memory and the published ports of this host, and reports problems to the leader.
+//! Checks the disks, the memory, the network and the plugins of this host, and reports problems to the leader.
 //!
 //! ```text
 //! healthy ──less than the threshold is free──► under pressure ──twice the threshold is free──► healthy
@@ -21,6 +21,8 @@ use wharfie_sys::clock::wall_time;
 use wharfie_sys::tasks;
 
 use super::host_usage::HostUsage;
+use crate::plugins::Plugins;
+use crate::serving::ServingProblems;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Reporting interval when the problems are unchanged. This host's or the leader's clock may have
@@ -39,6 +41,8 @@ pub struct HealthChecks {
     /// Directories that new containers need room in. They may be on different file systems.
     pub directories: Arc<[PathBuf]>,
     pub networks: Arc<Networks>,
+    pub plugins: Arc<Plugins>,
+    pub serving_rx: watch::Receiver<ServingProblems>,
     pub host_shutdown: HostShutdown,
     pub manager_link_rx: watch::Receiver<ManagerLink>,
     pub report_tx: mpsc::Sender<SessionReport>,
@@ -61,7 +65,17 @@ pub async fn run(mut checks: HealthChecks) {
         if let Ok(measured) = tasks::spawn_blocking(move || measure(&directories, &before)).await {
             problems = measured;
         }
-        problems.unpublished_ports = checks.networks.unpublished_ports();
+        let serving = checks.serving_rx.borrow().clone();
+        problems = HostProblems {
+            unpublished_ports: checks.networks.unpublished_ports(),
+            blocked_ports: checks.networks.blocked_ports(),
+            forwarding: checks.networks.forwarding_problems(),
+            ingress: serving.ingress,
+            failing_routes: serving.failing_routes,
+            unreachable_tasks: serving.unreachable_tasks,
+            failed_plugins: checks.plugins.failures(),
+            ..problems
+        };
         let link = *checks.manager_link_rx.borrow_and_update();
         let is_shutting_down = checks.host_shutdown.handing_over.is_cancelled();
         if let ManagerLink::Connected { session } = link {
@@ -105,7 +119,7 @@ fn measure(directories: &[PathBuf], before: &HostProblems) -> HostProblems {
     HostProblems {
         disk: directories.find_map(|directory| disk_pressure(directory, before.disk.is_some())),
         memory_below: memory.shortage(MEMORY_THRESHOLD_BYTES, before.memory_below.is_some()),
-        unpublished_ports: Vec::new(),
+        ..HostProblems::default()
     }
 }
 

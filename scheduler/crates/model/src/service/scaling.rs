@@ -68,6 +68,7 @@ impl Service {
             self.keep_scale();
             self.stopped_slots.retain(|slot| *slot <= from);
             self.removed_slots.retain(|slot| *slot <= from);
+            self.killed_slots.retain(|slot| *slot <= from);
             self.mark_updated(at);
         }
         self.record_scaling(ScalingStep {

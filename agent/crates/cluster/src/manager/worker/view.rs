@@ -163,6 +163,7 @@ fn service(id: ServiceId, tasks: &[&AssignedTask]) -> Option<Service> {
         spec,
         stopped_slots: BTreeSet::new(),
         removed_slots: BTreeSet::new(),
+        killed_slots: BTreeSet::new(),
         stop: StopRequest::default(),
         removal: None,
         rollout: Rollout::default(),
