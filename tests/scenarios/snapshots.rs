@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use wharfie_sys::formats::Program;
+
 use crate::support::cluster::Cluster;
 use crate::support::storage::Storage;
 use crate::support::{Host, eventually};
@@ -364,8 +366,40 @@ fn a_node_keeps_the_repository_for_the_others() {
     host.wharfie("volume move app_data app_log node1")
         .succeeds();
     save(host);
+
+    // A worker has the token, and uses it with its own certificate.
+    let (keeper, identity) = (
+        cluster.host(2).path("data"),
+        cluster.host(1).export_identity(),
+    );
+    let curl = format!(
+        "curl -sk --cert {} -u wharfie:$(cat {}/repository.token) -H 'wharfie-program: {}' -w ' %{{http_code}}'",
+        identity.display(),
+        keeper.display(),
+        Program::own()
+    );
+    let url = "https://10.77.0.3:2377/peer/repository";
+    let list = format!("{curl} {url}/snapshots/");
+    cluster.switch().shell(&list).says(" 200");
+    for kind in ["snapshots", "index", "keys"] {
+        let file = format!(
+            "{url}/{kind}/$(ls {}/repository/{kind} | head -n 1)",
+            keeper.display()
+        );
+        (cluster.switch().shell(&format!("{curl} -X DELETE {file}"))).says("can only add");
+    }
+    eventually("the worker has removed its locks", || {
+        let mut locks = fs::read_dir(keeper.join("repository/locks")).unwrap();
+        locks.next().map_or(Ok(()), |it| Err(format!("{it:?}")))
+    });
     cluster.power_off(1);
     wait_for(cluster.host(0), WORD, "saved");
+    cluster.host(0).wharfie("node rm --force node1").succeeds();
+    cluster
+        .switch()
+        .shell(&list)
+        .says("was removed")
+        .says(" 403");
 
     cluster.kill(2);
     let (host, directory) = (cluster.host(0), cluster.host(2).path("data/repository"));

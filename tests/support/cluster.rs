@@ -32,11 +32,13 @@
 //! state it is in.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use wharfie_cluster::identity::Store;
+use wharfie_sys::encryption::NodeKey;
 
 use super::{Host, Ran, eventually};
 
@@ -501,6 +503,16 @@ impl Drop for Cluster {
 }
 
 impl Host {
+    /// Decrypts the node's certificate and key, as somebody with root access to its host could. Returns their file.
+    pub(crate) fn export_identity(&self) -> PathBuf {
+        let (data, file) = (self.path("data"), self.path("node.pem"));
+        let key = NodeKey::open(&data, |_| true).unwrap();
+        let identity = Store::new(&data, &key).unwrap().identity().unwrap();
+        let credentials = identity.unwrap().credentials;
+        fs::write(&file, credentials.certificate + &credentials.private_key).unwrap();
+        file
+    }
+
     /// Kills every process of every container, whatever state the node is in, and removes their
     /// cgroups.
     fn kill_containers(&mut self) {

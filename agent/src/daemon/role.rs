@@ -66,7 +66,8 @@ impl NodeRole {
         );
         let router = router.audited_by(config.audit.recorder().clone());
         let router = config.peer_images.blob_routes(router);
-        let router = wharfie_api::node_repository::routes(router, &config.config.data_root);
+        let router =
+            wharfie_api::node_repository::routes(router, &config.config.data_root, &membership);
         let router = wharfie_cluster::reconnect_routes(router, &membership);
         let role = match membership.role() {
             Some(Role::Worker) => Self::open_worker(config, router).await?,
@@ -117,6 +118,7 @@ impl NodeRole {
         let router = wharfie_cluster::join_routes(router, &manager);
         let router = audit::routes(router, config.audit, &manager);
         let router = wharfie_cluster::run_lease::routes(router, &manager);
+        let router = wharfie_api::node_repository::manager_routes(router, &manager);
         let router = config.peer_images.manager_routes(router, manager.states());
         let router =
             wharfie_cluster::raft_routes(router, node, &manager, membership.address_book())

@@ -42,6 +42,7 @@ pub(super) fn table() -> Table<(Caller, usize), Probe> {
             post("Leave", "/peer/leave", "no no no yes yes no no no"),
             post("Open its session", "/peer/session", "no no no yes yes no no no"),
             post("Renew the leases of its own containers", "/peer/lease", "no no no yes yes no no no"),
+            post("Ask whether a node is still in the cluster", "/peer/member", "no no no yes yes no no no"),
             post("Add its own entries to the audit log", "/peer/audit", "no no no yes yes no no no"),
             post("Ask which nodes have an image", "/peer/images/providers", "no no no yes yes no no no"),
             post("Ask whether a node may pull an image", "/peer/images/access", "no no no yes yes no no no"),

@@ -15,8 +15,6 @@ use std::process::{Child, Stdio};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
-use wharfie_cluster::identity::Store;
-use wharfie_sys::encryption::NodeKey;
 use wharfie_sys::formats::Program;
 
 use super::http::{Client, Request};
@@ -270,7 +268,7 @@ fn start_cluster() -> Cluster {
     cluster.join(IDLE_WORKER, MANAGER, Role::Worker);
     cluster.wait_until_ready();
     for node in 0..cluster.count() {
-        export_identity(cluster.host(node));
+        cluster.host(node).export_identity();
     }
     manager.wharfie("cluster lock").succeeds();
     eventually("the registry has a certificate", || {
@@ -314,14 +312,4 @@ fn configure(host: &mut Host, node: usize) {
         format!("--config-file={top}/agent.yaml"),
         "--host=tcp://0.0.0.0:2376".to_owned(),
     ];
-}
-
-/// Decrypts the node's certificate and key, as somebody with root access to its host could.
-fn export_identity(host: &Host) {
-    let data = host.path("data");
-    let key = NodeKey::open(&data, |_| true).unwrap();
-    let identity = Store::new(&data, &key).unwrap().identity().unwrap();
-    let credentials = identity.unwrap().credentials;
-    let pem = credentials.certificate + &credentials.private_key;
-    fs::write(host.path("node.pem"), pem).unwrap();
 }

@@ -5,9 +5,11 @@
 //! ```
 //!
 //! The directory is an ordinary restic repository. A node serves it only with a token, which the managers pass
-//! to the nodes that back up or restore a volume.
+//! to the nodes that back up or restore a volume. The certificate of the caller decides its [`rights`].
 
 pub(crate) mod gateway;
+mod lock_owners;
+mod rights;
 mod server;
 
 use std::io;
@@ -16,12 +18,15 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use http::{Request, header};
-use wharfie_cluster::peer::{Handler, RequiredRole, Router};
+use http::{Request, StatusCode, header};
+use wharfie_cluster::Membership;
+use wharfie_cluster::peer::{Handler, RequiredRole, Router, refuse};
 use wharfie_model::cluster::Secret;
 use wharfie_model::sha256::Sha256;
 use wharfie_sys::{durable, if_exists};
 
+use self::rights::Rights;
+pub use self::rights::manager_routes;
 use crate::error::EngineError;
 
 pub(crate) const DIRECTORY: &str = "repository";
@@ -30,10 +35,22 @@ const PATH: &str = "/peer/repository/";
 const USER: &str = "wharfie";
 
 /// Adds the route of every node.
-pub fn routes(router: Router, data_root: &Path) -> Router {
-    let root: Arc<Path> = data_root.into();
-    let handler: Handler =
-        Arc::new(move |_, request| Box::pin(server::answer(root.clone(), request)));
+pub fn routes(router: Router, data_root: &Path, membership: &Arc<Membership>) -> Router {
+    let (root, membership): (Arc<Path>, _) = (data_root.into(), membership.clone());
+    let handler: Handler = Arc::new(move |caller, request| {
+        let (root, membership) = (root.clone(), membership.clone());
+        Box::pin(async move {
+            match read_token(&root) {
+                Ok(Some(token)) if has_token(&request, &token) => {}
+                Ok(_) => return refuse(StatusCode::FORBIDDEN, "wrong token"),
+                Err(error) => return refuse(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+            }
+            match Rights::of(caller, &membership).await {
+                Ok(rights) => server::answer(root, rights, request).await,
+                Err(error) => refuse(error.status(), error.to_string()),
+            }
+        })
+    });
     router.route(PATH, RequiredRole::Member, handler)
 }
 

@@ -22,6 +22,7 @@ use wharfie_sys::body::Body;
 use wharfie_sys::listener::{self, ConnectionPermits, PermitLimits};
 use wharfie_sys::tasks;
 
+use super::rights::Rights;
 use super::{PATH, USER, has_token, server};
 use crate::Context;
 
@@ -99,7 +100,7 @@ impl Gateway {
             return Ok(refuse(StatusCode::FORBIDDEN, "wrong token"));
         }
         let Some(peer) = &self.peer else {
-            return Ok(server::answer(self.data_root.clone(), request).await);
+            return Ok(server::answer(self.data_root.clone(), Rights::All, request).await);
         };
         Ok(
             match self

@@ -23,7 +23,8 @@ use wharfie_sys::body::Body;
 use wharfie_sys::proc::descriptor_path;
 use wharfie_sys::{if_exists, tasks};
 
-use super::{DIRECTORY, PATH, has_token, read_token};
+use super::rights::Rights;
+use super::{DIRECTORY, PATH, lock_owners};
 use crate::response::set_content_type;
 
 const KINDS: [&str; 5] = ["data", "index", "keys", "locks", "snapshots"];
@@ -36,24 +37,32 @@ struct Entry {
     size: u64,
 }
 
-pub(super) async fn answer(data_root: Arc<Path>, request: Request<Incoming>) -> Response<Body> {
-    route(&data_root, request).await.unwrap_or_else(|error| {
-        let status = match error.kind() {
-            ErrorKind::NotFound => return refuse(StatusCode::NOT_FOUND, "no such file"),
-            ErrorKind::PermissionDenied | ErrorKind::AlreadyExists => StatusCode::FORBIDDEN,
-            ErrorKind::InvalidInput => StatusCode::BAD_REQUEST,
-            ErrorKind::StorageFull => StatusCode::INSUFFICIENT_STORAGE,
-            _ => StatusCode::INTERNAL_SERVER_ERROR,
-        };
-        tracing::warn!(%error, "cannot serve a request for the backup repository");
-        refuse(status, error.to_string())
-    })
+/// Serves a request that has the token.
+pub(super) async fn answer(
+    data_root: Arc<Path>,
+    rights: Rights,
+    request: Request<Incoming>,
+) -> Response<Body> {
+    route(data_root, rights, request)
+        .await
+        .unwrap_or_else(|error| {
+            let status = match error.kind() {
+                ErrorKind::NotFound => return refuse(StatusCode::NOT_FOUND, "no such file"),
+                ErrorKind::PermissionDenied | ErrorKind::AlreadyExists => StatusCode::FORBIDDEN,
+                ErrorKind::InvalidInput => StatusCode::BAD_REQUEST,
+                ErrorKind::StorageFull => StatusCode::INSUFFICIENT_STORAGE,
+                _ => StatusCode::INTERNAL_SERVER_ERROR,
+            };
+            tracing::warn!(%error, "cannot serve a request for the backup repository");
+            refuse(status, error.to_string())
+        })
 }
 
-async fn route(data_root: &Path, request: Request<Incoming>) -> io::Result<Response<Body>> {
-    if read_token(data_root)?.is_none_or(|token| !has_token(&request, &token)) {
-        return Ok(refuse(StatusCode::FORBIDDEN, "wrong token"));
-    }
+async fn route(
+    data_root: Arc<Path>,
+    rights: Rights,
+    request: Request<Incoming>,
+) -> io::Result<Response<Body>> {
     let (root, (head, body)) = (data_root.join(DIRECTORY), request.into_parts());
     let path = head
         .uri
@@ -63,6 +72,12 @@ async fn route(data_root: &Path, request: Request<Incoming>) -> io::Result<Respo
     let file = locate(path)
         .map(|it| root.join(it))
         .ok_or(ErrorKind::InvalidInput);
+    if !rights.allow(&data_root, &head.method, path)? {
+        return Ok(refuse(
+            StatusCode::FORBIDDEN,
+            "a worker can only add snapshots",
+        ));
+    }
     match head.method {
         Method::GET if path.strip_suffix('/').is_some_and(|it| KINDS.contains(&it)) => {
             let directory = root.join(path);
@@ -73,7 +88,20 @@ async fn route(data_root: &Path, request: Request<Incoming>) -> io::Result<Respo
         }
         Method::GET | Method::HEAD => return read(&file?, head.headers.get(header::RANGE)).await,
         Method::POST if path.is_empty() => tasks::spawn_blocking(move || create(&root)).await??,
-        Method::POST => write(file?, Body::new(body), path.starts_with("data/")).await?,
+        Method::POST => {
+            let lock = path.strip_prefix("locks/").map(str::to_owned);
+            let on_creation = move || match (lock, rights) {
+                (Some(lock), Rights::Append(node)) => lock_owners::record(&data_root, &lock, &node),
+                _ => Ok(()),
+            };
+            write(
+                file?,
+                Body::new(body),
+                path.starts_with("data/"),
+                on_creation,
+            )
+            .await?;
+        }
         Method::DELETE => tokio::fs::remove_file(file?).await?,
         _ => return Err(ErrorKind::InvalidInput.into()),
     }
@@ -154,7 +182,12 @@ fn parse_range(text: &str, size: u64) -> Option<(u64, u64)> {
 
 /// The file gets its name once it is complete and on disk, so a crash leaves nothing behind. Packs leave room
 /// for the node's own data; a prune on a full disk still has to write the other files.
-async fn write(path: PathBuf, body: Body, is_pack: bool) -> io::Result<()> {
+async fn write(
+    path: PathBuf,
+    body: Body,
+    is_pack: bool,
+    on_creation: impl FnOnce() -> io::Result<()> + Send + 'static,
+) -> io::Result<()> {
     let parent = path.parent().ok_or(ErrorKind::InvalidInput)?;
     // A repository that was copied here may lack its empty directories.
     if !parent.try_exists()? {
@@ -187,7 +220,8 @@ async fn write(path: PathBuf, body: Body, is_pack: bool) -> io::Result<()> {
         ) {
             // A repeated upload.
             Err(nix::errno::Errno::EEXIST) if is_intact => {}
-            result => result?,
+            Err(error) => return Err(error.into()),
+            Ok(()) => on_creation()?,
         }
         directory.sync_all()
     })
