@@ -2,6 +2,7 @@
 
 pub mod before_update;
 pub mod failover;
+pub mod new_host;
 pub mod retention;
 
 use std::collections::BTreeMap;
@@ -129,16 +130,20 @@ fn is_due(state: &State, volume: &Volume, now: Timestamp) -> bool {
             .is_some_and(|at| latest.at < at && at <= now)
 }
 
+/// Returns whether the state is worth saving. An empty host that is given a repository does not become one of its
+/// clusters, and after `cluster restore`, a worker may know more.
+pub fn is_worth_saving(state: &State) -> bool {
+    !state.stacks.is_empty() && awaited::node(state).is_none()
+}
+
 /// Returns the names whose latest snapshot is due for a trial restore.
 pub fn due_verifications(state: &State, now: Timestamp) -> Vec<String> {
     let due = scheduled(state)
         .into_iter()
         .filter(|(_, (policy, status))| {
-            status.latest.is_some()
-                && status
-                    .verified
-                    .as_ref()
-                    .is_none_or(|it| has_passed(policy.verify, it.at, now))
+            let is_old =
+                (status.verified.as_ref()).is_none_or(|it| has_passed(policy.verify, it.at, now));
+            status.latest.is_some() && (is_old || status.suspect_since.is_some())
         });
     due.map(|(name, _)| name.to_owned()).collect()
 }

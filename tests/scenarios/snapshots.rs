@@ -1,5 +1,7 @@
 //! Volumes are backed up to a restic repository, and come back from it on any host.
 
+mod choice;
+
 use std::fs;
 
 use wharfie_sys::formats::Program;

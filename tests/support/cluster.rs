@@ -32,6 +32,7 @@
 //! state it is in.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -99,6 +100,26 @@ impl Cluster {
         }
         for host in &cluster.hosts {
             host.wait_for_agent();
+        }
+        cluster
+    }
+
+    /// Like [`Self::nodes`], but as machines from one cloud image: all are named `debian`, and none sees the
+    /// processes of another. Killing such a node also kills its containers.
+    pub(crate) fn clones(count: usize) -> Self {
+        let mut cluster = Self::hosts(count);
+        for host in &mut cluster.hosts {
+            host.shell("hostname debian").succeeds();
+            let (boot, program) = (host.path("boot"), &host.program);
+            // The shell is the init process.
+            let line = format!(
+                r#"exec unshare --pid --kill-child --mount-proc sh -c '"$@" & wait' init {program} "$@""#
+            );
+            fs::write(&boot, format!("#!/bin/sh\n{line}\n")).unwrap();
+            fs::set_permissions(&boot, fs::Permissions::from_mode(0o755)).unwrap();
+            host.program = boot.display().to_string();
+            host.start_agent();
+            host.import("busybox", "busybox:1.35", &["--change", r#"CMD ["sh"]"#]);
         }
         cluster
     }

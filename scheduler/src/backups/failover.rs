@@ -187,6 +187,15 @@ pub fn check_fenced(state: &State, volumes: &[String]) -> Result<(), CommandErro
         if !fencing::allows(state, node, NodeLossPolicy::Restore)
             || volume_copies::users(state, name).iter().any(may_write)
         {
+            if node.state() == NodeState::Ready {
+                return Err(CommandError::DataProtection {
+                    problem: format!(
+                        "volume {name} has become available on node {} in the meantime",
+                        node.name()
+                    ),
+                    remedy: "Its node has returned, or another restore was faster: see `wharfie rollout history`. Nothing else is needed.".into(),
+                });
+            }
             let node = node.name();
             return Err(CommandError::DataProtection {
                 problem: format!(

@@ -97,8 +97,8 @@ mod tests {
         let mut snapshots = Vec::from_iter((0..10).map(|number| Snapshot {
             id: number.to_string(),
             at: Timestamp::EPOCH.plus(Duration::from_hours(8 * number)),
-            node: String::new(),
             contents: [("data".to_owned(), Timestamp::EPOCH)].into(),
+            ..Snapshot::default()
         }));
         let keep = Retention {
             last: 2,

@@ -30,8 +30,17 @@ pub(super) fn set_repository(
         });
     }
     match repository.as_mut().zip(state.repository.as_ref()) {
-        Some((new, old)) if new.id == old.id => new.status = old.status.clone(),
-        _ => {
+        Some((new, old)) if new.id == old.id => {
+            new.status = old.status.clone();
+            if new.passphrase != old.passphrase {
+                new.status.errors.clear();
+            }
+        }
+        both => {
+            // The cluster keeps its ID.
+            if let Some((new, old)) = both {
+                new.status = BackupStatus::new(old.status.series);
+            }
             for mut volume in state
                 .volumes
                 .values()
@@ -105,13 +114,18 @@ fn apply(status: &mut BackupStatus, event: &BackupEvent, now: Timestamp) {
     let step = match event {
         BackupEvent::Taken(snapshot) => {
             status.latest = Some(snapshot.clone());
+            if status.errors.contains_key(&BackupStep::Snapshot) {
+                status.suspect_since = Some(snapshot.at);
+            }
             // The volume is available again, so that error is about an outage that has ended.
             status.errors.remove(&BackupStep::Restore);
             BackupStep::Snapshot
         }
-        BackupEvent::Verified(id) => {
+        BackupEvent::Verified(snapshot) => {
+            let is_latest = status.latest.as_ref() == Some(snapshot);
+            (status.suspect_since).take_if(|since| is_latest || *since <= snapshot.at);
             status.verified = Some(SnapshotMark {
-                id: id.clone(),
+                id: snapshot.id.clone(),
                 at: now,
             });
             BackupStep::Verify
@@ -135,5 +149,33 @@ fn add_to_history(draft: &mut Draft<'_>, stack: &str, note: &str) {
         restores.push(note.to_owned());
         restores.drain(..restores.len().saturating_sub(MAX_RESTORES));
         draft.push(Change::SetDeployment(deployment));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_snapshot_after_a_failed_upload_is_suspect_until_its_trial() {
+        let mark = |number: u64| SnapshotMark {
+            id: number.to_string(),
+            at: Timestamp::from_nanos(number),
+        };
+        let mut status = BackupStatus::default();
+        for (event, is_suspect) in [
+            (BackupEvent::Taken(mark(1)), false),
+            (
+                BackupEvent::Failed(BackupStep::Snapshot, String::new()),
+                false,
+            ),
+            (BackupEvent::Taken(mark(2)), true),
+            (BackupEvent::Verified(mark(1)), true),
+            (BackupEvent::Taken(mark(3)), true),
+            (BackupEvent::Verified(mark(2)), false),
+        ] {
+            apply(&mut status, &event, Timestamp::EPOCH);
+            assert_eq!(status.suspect_since.is_some(), is_suspect, "{event:?}");
+        }
     }
 }

@@ -438,8 +438,8 @@ impl Command {
 #[serde(rename_all = "snake_case")]
 pub enum BackupEvent {
     Taken(SnapshotMark),
-    /// The snapshot with this ID has passed a trial restore.
-    Verified(String),
+    /// This snapshot has passed a trial restore.
+    Verified(SnapshotMark),
     Pruned,
     Restored {
         snapshot: Option<String>,

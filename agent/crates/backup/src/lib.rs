@@ -6,9 +6,11 @@
 //!
 //! | module | content |
 //! |---|---|
+//! | [`choice`] | selects a snapshot in the backup repository |
 //! | [`encryption`] | the encrypted file format |
 //! | [`format`](mod@format) | the archive format for a whole cluster |
 //! | [`restic`] | runs restic for the backup repository |
+//! | [`saved_state`] | reads and authenticates a cluster's state there |
 //!
 //! This crate only reads and writes the files. The API creates the archives and schedules regular
 //! backups.
@@ -35,9 +37,11 @@
 // The client on macOS needs only a part of this crate.
 #![cfg_attr(not(target_os = "linux"), allow(dead_code, unused_imports))]
 
+pub mod choice;
 pub(crate) mod encryption;
 pub mod format;
 pub mod restic;
+pub mod saved_state;
 
 use std::io::{self, Read, Write};
 use std::path::Path;

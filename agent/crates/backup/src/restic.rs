@@ -1,13 +1,18 @@
 //! Runs restic 0.14 or later for the backup repository.
 //!
-//! A snapshot has one top-level directory for each of its volumes, or the file [`CLUSTER_STATE`]. Its
-//! tags are `wharfie`, and `NAME` and `NAME@SERIES` for each of them. Other snapshots are left alone.
+//! A snapshot has one top-level directory for each of its volumes, or the file [`CLUSTER_STATE`]. Snapshots without
+//! our tags are left alone.
 //!
 //! Reading takes no lock, so that a restore works with a repository that is full, locked or read-only.
 
+mod lock_owner;
 mod process;
+mod stderr;
+mod tags;
+#[cfg(test)]
+mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -19,14 +24,13 @@ use serde::de::DeserializeOwned;
 use tokio::process::Command;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
-use wharfie_model::backup::{CLUSTER_STATE, RepositoryAccess, Snapshot};
+use wharfie_model::backup::{CLUSTER_STATE, RepositoryAccess, Snapshot, SnapshotList};
 use wharfie_model::cluster::Secret;
-use wharfie_model::time::Timestamp;
-use wharfie_sys::time_format;
 
+use self::process::Output;
 pub use self::process::ResticError;
+use self::tags::TAG;
 
-const TAG: &str = "wharfie";
 /// How long a write waits for another program's lock.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(20);
 const LOCK_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -48,13 +52,6 @@ pub struct Tunnel {
     pub close_tx: oneshot::Sender<()>,
 }
 
-/// The description of a snapshot to take: see [`Snapshot`].
-pub struct NewSnapshot<'a> {
-    pub at: Timestamp,
-    pub node: &'a str,
-    pub contents: &'a BTreeMap<String, Timestamp>,
-}
-
 impl Restic {
     /// Without a cache directory, restic reads everything from the repository.
     pub fn new(access: RepositoryAccess, cache: Option<PathBuf>) -> Self {
@@ -69,6 +66,14 @@ impl Restic {
     pub fn through(self, tunnel: Tunnel) -> Self {
         Self {
             tunnel: Some(Arc::new(tunnel)),
+            ..self
+        }
+    }
+
+    #[must_use]
+    pub fn without_cache(self) -> Self {
+        Self {
+            cache: None,
             ..self
         }
     }
@@ -123,66 +128,118 @@ impl Restic {
         Ok(new.access)
     }
 
-    /// Returns our snapshots, oldest first.
-    pub async fn snapshots(&self) -> Result<Vec<Snapshot>> {
-        #[derive(Deserialize)]
-        struct Listed {
-            short_id: String,
-            time: String,
-            hostname: String,
-            tags: Vec<String>,
+    /// Returns our snapshots as the repository has them. A cache would hide damaged files.
+    pub async fn snapshots(&self) -> Result<SnapshotList> {
+        match self.list().await {
+            // Another program may just have deleted a snapshot.
+            Err(ResticError::Missing(_)) => self.list().await,
+            Ok(list) if !list.unreadable.is_empty() => self.list().await,
+            result => result,
         }
-        let content = |tag: &String| {
-            let (name, series) = tag.split_once('@')?;
-            Some((name.to_owned(), Timestamp::from_nanos(series.parse().ok()?)))
-        };
-        let mut snapshots = Vec::new();
-        for listed in
-            parse::<Vec<Listed>>(&self.read(&["snapshots", "--json", "--tag", TAG]).await?)?
-        {
-            snapshots.push(Snapshot {
-                at: time_format::parse(&listed.time, Timestamp::EPOCH)
-                    .ok_or(ResticError::Output(listed.time))?,
-                id: listed.short_id,
-                node: listed.hostname,
-                contents: listed.tags.iter().filter_map(content).collect(),
-            });
-        }
-        snapshots.sort_by_key(|it| it.at);
-        Ok(snapshots)
     }
 
-    /// Backs up subdirectories of `parent`. restic inherits `lock`, and so holds it even if this process dies.
+    async fn list(&self) -> Result<SnapshotList> {
+        let arguments = [
+            "snapshots",
+            "--no-lock",
+            "--no-cache",
+            "--json",
+            "--tag",
+            TAG,
+        ];
+        let output = self
+            .run_with_warnings(self.command(&arguments), &[])
+            .await?;
+        let listed = parse::<Vec<tags::Listed>>(&output.stdout)?.into_iter();
+        let mut snapshots = listed.map(tags::read).collect::<Result<Vec<_>>>()?;
+        snapshots.sort_by_key(|it| it.at);
+        // restic skips a snapshot that it cannot read, and names it in a warning.
+        let skipped = |line: &String| {
+            let mut words = line.split(|it: char| !it.is_ascii_alphanumeric());
+            let id = words.find(|it| it.len() >= 8 && it.bytes().all(|it| it.is_ascii_hexdigit()));
+            (id.filter(|_| line.contains("snapshot"))
+                .map(|it| format!("{it:.8}")))
+            .ok_or_else(|| ResticError::Output(line.clone()))
+        };
+        let unreadable = output
+            .warnings
+            .iter()
+            .map(skipped)
+            .collect::<Result<BTreeSet<_>>>()?;
+        Ok(SnapshotList {
+            snapshots,
+            unreadable: Vec::from_iter(unreadable),
+        })
+    }
+
+    /// Backs up subdirectories of `directory`, and returns the snapshot with its ID. restic skips the files that
+    /// have not changed since `parent`. It inherits `lock`, and so holds it even if this process dies.
     pub async fn back_up(
         &self,
-        snapshot: NewSnapshot<'_>,
-        parent: &Path,
+        snapshot: Snapshot,
+        parent: Option<&str>,
+        directory: &Path,
         lock: &File,
     ) -> Result<Snapshot> {
+        let id = match (
+            self.upload(&snapshot, parent, directory, lock).await,
+            parent,
+        ) {
+            // A damaged parent must not end the backups.
+            (Err(error), Some(parent))
+                if error.says(parent) || matches!(error, ResticError::Missing(_)) =>
+            {
+                self.upload(&snapshot, None, directory, lock).await
+            }
+            (result, _) => result,
+        }?;
+        Ok(Snapshot { id, ..snapshot })
+    }
+
+    async fn upload(
+        &self,
+        snapshot: &Snapshot,
+        parent: Option<&str>,
+        directory: &Path,
+        lock: &File,
+    ) -> Result<String> {
         let command = || {
-            let mut command = self.backup_command(&snapshot);
+            let mut command = self.command(&["backup", "--json"]);
+            // Otherwise, restic would read all snapshots, and choose a parent by its host name.
+            match parent {
+                Some(parent) => command.args(["--parent", parent]),
+                None => command.arg("--force"),
+            };
             command
-                .current_dir(parent)
+                .args(tags::options(snapshot))
+                .current_dir(directory)
                 .stdin(lock.try_clone()?)
                 .args(snapshot.contents.keys());
             Ok(command)
         };
-        let result = self.with_lock(command, &[]).await;
-        // restic has stored what it could read, which must not pass for a backup.
-        if let Err(ResticError::Failed { output, .. }) = &result
-            && let Ok(partial) = taken(&snapshot, output)
-        {
-            self.write(&["forget", &partial.id], &[]).await?;
+        match self.with_lock(command, &[]).await {
+            Ok(output) => {
+                snapshot_id(&output).ok_or_else(|| ResticError::Output("no snapshot ID".to_owned()))
+            }
+            Err(ResticError::Failed { message, output }) => Err(match snapshot_id(&output) {
+                Some(id) => ResticError::Partial { id, message },
+                None => ResticError::Failed { message, output },
+            }),
+            Err(error) => Err(error),
         }
-        taken(&snapshot, &result?)
     }
 
-    pub async fn back_up_state(&self, snapshot: NewSnapshot<'_>, file: &[u8]) -> Result<Snapshot> {
+    pub async fn back_up_state(&self, snapshot: Snapshot, file: &[u8]) -> Result<Snapshot> {
         // A pipe would not do: if this process died, restic would take the truncated input for the file.
         let directory = tempfile::tempdir()?;
         std::fs::write(directory.path().join(CLUSTER_STATE), file)?;
-        self.back_up(snapshot, directory.path(), &File::open(directory.path())?)
-            .await
+        self.back_up(
+            snapshot,
+            None,
+            directory.path(),
+            &File::open(directory.path())?,
+        )
+        .await
     }
 
     pub async fn read_state(&self, snapshot: &str) -> Result<Vec<u8>> {
@@ -212,47 +269,23 @@ impl Restic {
 
     /// Downloads, authenticates and discards all files of a volume.
     pub async fn verify(&self, snapshot: &str, name: &str) -> Result<()> {
-        let mut command = self.command(&[
-            "dump",
-            "--no-lock",
-            "--no-cache",
-            snapshot,
-            &format!("/{name}"),
-        ]);
+        let mut command = self.command(&["dump", "--no-lock", snapshot, &format!("/{name}")]);
         command.stdout(Stdio::null());
         self.run(command, &[]).await.map(drop)
     }
 
-    /// Deletes snapshots, and the data that only they have.
-    pub async fn forget(&self, snapshots: &[&str]) -> Result<()> {
-        self.write(&[&["forget", "--prune"], snapshots].concat(), &[])
-            .await
-            .map(drop)
+    /// Deletes snapshots, but not their data, and checks that they are gone. `forget --prune` of restic 0.18 deletes
+    /// the data even of a snapshot that it could not delete.
+    pub async fn forget(&self, ids: &[&str]) -> Result<()> {
+        self.write(&[&["forget"], ids].concat(), &[]).await?;
+        let mut left = self.snapshots().await?.snapshots.into_iter();
+        left.find(|it| ids.contains(&it.id.as_str()))
+            .map_or(Ok(()), |it| Err(ResticError::NotDeleted(it.id)))
     }
 
-    fn backup_command(&self, snapshot: &NewSnapshot<'_>) -> Command {
-        let time = time_format::rfc3339(snapshot.at)
-            .replace('T', " ")
-            .replace('Z', "");
-        let mut command = self.command(&[
-            "backup",
-            "--json",
-            "--host",
-            snapshot.node,
-            "--time",
-            &time,
-            "--tag",
-            TAG,
-        ]);
-        for (name, series) in snapshot.contents {
-            command.args([
-                "--tag",
-                name,
-                "--tag",
-                &format!("{name}@{}", series.as_nanos()),
-            ]);
-        }
-        command
+    /// Deletes the data that no snapshot has.
+    pub async fn prune(&self) -> Result<()> {
+        self.write(&["prune"], &[]).await.map(drop)
     }
 
     async fn read(&self, arguments: &[&str]) -> Result<Vec<u8>> {
@@ -271,10 +304,9 @@ impl Restic {
     ) -> Result<Vec<u8>> {
         let deadline = Instant::now() + LOCK_TIMEOUT;
         loop {
-            match self.run(command()?, input).await {
+            match self.run(lock_owner::name(command()?)?, input).await {
                 Err(error) if error.says("already locked") && Instant::now() < deadline => {
-                    // This removes only the locks of programs that have died.
-                    self.run(self.command(&["unlock"]), &[]).await?;
+                    self.remove_stale_locks().await?;
                     sleep(LOCK_RETRY_DELAY).await;
                 }
                 result => return result,
@@ -282,7 +314,18 @@ impl Restic {
         }
     }
 
+    /// Removes the locks of this host's dead processes, and those that were not refreshed for 30 minutes.
+    async fn remove_stale_locks(&self) -> Result<()> {
+        let unlock = lock_owner::name(self.command(&["unlock"]))?;
+        self.run(unlock, &[]).await.map(drop)
+    }
+
+    /// Fails after a warning too: restic exits with 0 after it has skipped a part of its work.
     async fn run(&self, command: Command, input: &[u8]) -> Result<Vec<u8>> {
+        self.run_with_warnings(command, input).await?.complete()
+    }
+
+    async fn run_with_warnings(&self, command: Command, input: &[u8]) -> Result<Output> {
         let location = self.location();
         process::run(command, input, |text| {
             text.replace(location, &self.access.public_location())
@@ -329,69 +372,16 @@ impl Restic {
 }
 
 /// Reads the ID from the summary of `backup --json`.
-fn taken(snapshot: &NewSnapshot<'_>, output: &[u8]) -> Result<Snapshot> {
+fn snapshot_id(output: &[u8]) -> Option<String> {
     #[derive(Deserialize)]
     struct Summary {
         snapshot_id: String,
     }
-    let summary = output
-        .rsplit(|byte| *byte == b'\n')
-        .find_map(|line| parse::<Summary>(line).ok());
-    let summary = summary.ok_or_else(|| ResticError::Output("no snapshot ID".to_owned()))?;
-    Ok(Snapshot {
-        id: format!("{:.8}", summary.snapshot_id),
-        at: snapshot.at,
-        node: snapshot.node.to_owned(),
-        contents: snapshot.contents.clone(),
-    })
+    let mut lines = output.rsplit(|byte| *byte == b'\n');
+    let summary = lines.find_map(|line| parse::<Summary>(line).ok())?;
+    Some(format!("{:.8}", summary.snapshot_id))
 }
 
 fn parse<T: DeserializeOwned>(output: &[u8]) -> Result<T> {
     serde_json::from_slice(output).map_err(|error| ResticError::Output(error.to_string()))
-}
-
-/// Selects a snapshot of a volume. `at` is `latest`, an ID, an RFC 3339 time, or a duration before `now`.
-/// Snapshots of the given series take precedence.
-///
-/// # Errors
-///
-/// Returns a message if there is no such snapshot.
-pub fn select<'a>(
-    snapshots: &'a [Snapshot],
-    name: &str,
-    series: Option<Timestamp>,
-    at: &str,
-    now: Timestamp,
-) -> std::result::Result<&'a Snapshot, String> {
-    let own = || snapshots.iter().filter(|it| it.contents.contains_key(name));
-    let subject = if name == CLUSTER_STATE {
-        "a cluster".to_owned()
-    } else {
-        format!("volume {name}")
-    };
-    let oldest = own()
-        .next()
-        .ok_or_else(|| format!("the repository has no snapshot of {subject}"))?;
-    if at.bytes().all(|byte| byte.is_ascii_hexdigit()) && at.len() >= oldest.id.len() {
-        return own()
-            .find(|it| at.starts_with(&it.id))
-            .ok_or_else(|| format!("there is no snapshot {at} of {subject}"));
-    }
-    // Lists show whole seconds.
-    let limit = match (at, time_format::parse(at, now)) {
-        ("latest", _) => u64::MAX,
-        (_, Some(time)) => time_format::unix_seconds(time),
-        (_, None) => {
-            return Err(format!(
-                "`{at}` is not `latest`, a snapshot ID, a time such as 2027-01-31T08:00:00Z, or an age such as 36h"
-            ));
-        }
-    };
-    let earlier = own().filter(|it| time_format::unix_seconds(it.at) <= limit);
-    (earlier.max_by_key(|it| (it.contents.get(name).copied() == series, it.at))).ok_or_else(|| {
-        format!(
-            "the oldest snapshot of {subject} is from {}",
-            time_format::rfc3339_seconds(oldest.at)
-        )
-    })
 }

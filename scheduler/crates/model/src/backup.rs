@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::cluster::Secret;
 use super::id::NodeId;
+use super::sha256::Sha256;
 use super::time::Timestamp;
 
 /// `x-wharfie.backup` of a volume.
@@ -106,6 +107,28 @@ pub struct Repository {
     pub status: BackupStatus,
 }
 
+impl Repository {
+    /// Returns the ID that this cluster's snapshots have.
+    pub fn cluster(&self) -> String {
+        cluster_id(self.status.series)
+    }
+
+    /// Returns the access that a user has after the cluster is lost. Only managers may use it.
+    pub fn user_access(&self) -> RepositoryAccess {
+        RepositoryAccess {
+            password: self.passphrase.clone(),
+            key: None,
+            ..self.access.clone()
+        }
+    }
+}
+
+/// Returns the ID of the cluster whose state has this series. A restored cluster has a new one, because the
+/// original may still be alive. A single host has one too.
+pub fn cluster_id(series: Timestamp) -> String {
+    hex::encode(&Sha256::digest(series.as_nanos().to_be_bytes())[..6])
+}
+
 /// The results of the backups of a volume, or of the cluster's state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -122,6 +145,9 @@ pub struct BackupStatus {
     pub latest: Option<SnapshotMark>,
     /// The latest snapshot that has passed a trial restore, with the time of the trial.
     pub verified: Option<SnapshotMark>,
+    /// The time of the first snapshot after a failed upload, whose data it may rely on. A trial restore is due until
+    /// one of that snapshot, or of a later one, has passed.
+    pub suspect_since: Option<Timestamp>,
     /// When a restore last replaced the data.
     pub restored_at: Option<Timestamp>,
     /// The ID of the snapshot that this restore has used, if it is in the repository.
@@ -171,7 +197,7 @@ pub enum BackupStep {
 }
 
 /// A snapshot in the repository.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Snapshot {
     /// restic's short ID.
@@ -181,6 +207,22 @@ pub struct Snapshot {
     pub node: String,
     /// The series of each volume, or of [`CLUSTER_STATE`].
     pub contents: BTreeMap<String, Timestamp>,
+    /// The ID of the cluster that has taken it.
+    #[serde(default)]
+    pub cluster: String,
+    /// The size of the files of each volume, in bytes.
+    #[serde(default)]
+    pub sizes: BTreeMap<String, u64>,
+}
+
+/// All snapshots in a repository.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct SnapshotList {
+    /// Oldest first.
+    pub snapshots: Vec<Snapshot>,
+    /// The IDs of the snapshots whose files cannot be read. Any of them may be the latest one of any volume.
+    pub unreadable: Vec<String>,
 }
 
 /// A copy of a volume on its own node, from before an update.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use wharfie_model::backup::RepositoryAccess;
+use wharfie_model::backup::{RepositoryAccess, Snapshot};
 use wharfie_model::time::Timestamp;
 
 use super::host::ContainerHooks;
@@ -14,6 +14,9 @@ use super::host::ContainerHooks;
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct RepositoryView {
     pub id: String,
+    /// The ID that this cluster's snapshots have.
+    #[serde(default)]
+    pub cluster: String,
     /// Without credentials.
     pub location: String,
     /// The names of the variables that restic gets.
@@ -56,6 +59,9 @@ pub struct RestoredVolume {
     pub overwrites: bool,
     /// Volumes with a common writer that are not restored.
     pub left_out: Vec<String>,
+    /// Other snapshots that the user may have meant.
+    #[serde(default)]
+    pub warnings: Vec<String>,
 }
 
 /// `POST /x/stacks/{name}/restore`
@@ -89,6 +95,22 @@ pub struct TakeRequest {
     pub hooks: Vec<ContainerHooks>,
     pub max_pause: Duration,
     pub destination: Destination,
+    /// The node's name in the cluster.
+    #[serde(default)]
+    pub node: String,
+}
+
+/// The response to a [`TakeRequest`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum Taken {
+    Complete(Snapshot),
+    /// restic has stored only what it could read. The manager deletes the snapshot, which a worker may not do.
+    Partial {
+        id: String,
+        problem: String,
+    },
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -98,6 +120,12 @@ pub enum Destination {
     Repository {
         id: String,
         access: RepositoryAccess,
+        /// The cluster's ID.
+        #[serde(default)]
+        cluster: String,
+        /// The previous snapshot. Without one, restic reads all files.
+        #[serde(default)]
+        parent: Option<String>,
     },
     /// The node keeps the copy, and deletes all earlier ones but these.
     Local { keep: BTreeSet<Timestamp> },

@@ -29,7 +29,7 @@ use wharfie_api_types::x::node::{NodeRemoved, NodeView, TaskView};
 use wharfie_api_types::x::overview::OverviewChange;
 use wharfie_api_types::x::snapshot::{
     DataRollback, DataRollbackRequest, RepositoryView, RestoreRequest, RestoreStep, RestoredVolume,
-    TakeRequest,
+    TakeRequest, Taken,
 };
 use wharfie_api_types::x::source::{NewSource, SourceView};
 use wharfie_api_types::x::stack::{
@@ -40,7 +40,7 @@ use wharfie_api_types::x::ui::{CreatedUiToken, NewUiToken, UiTokenView};
 use wharfie_api_types::x::volume::{AdoptRequest, DiscardRequest, MoveRequest};
 use wharfie_build_input::BuildRequest;
 use wharfie_model::alert::Alert;
-use wharfie_model::backup::{RepositoryAccess, Snapshot};
+use wharfie_model::backup::{RepositoryAccess, Snapshot, SnapshotList};
 use wharfie_model::cluster::Secret;
 use wharfie_model::id::ContainerId;
 use wharfie_model::run::FormerContainer;
@@ -377,7 +377,7 @@ described_endpoints! {
         InspectRepository = GET "/x/repository",
             state: Response, node: Manager, token: Deny, session: Deny, peer: Deny,
             request: Empty, response: Json<RepositoryView>;
-        /// Sets the backup repository, and creates it if needed.
+        /// Sets the backup repository, creates it if needed, and saves the cluster's state there.
         SetRepository = PUT "/x/repository",
             state: Lookup, node: Manager, token: Deny, session: Deny, peer: Deny,
             request: Json<RepositoryAccess>, response: Empty;
@@ -388,7 +388,7 @@ described_endpoints! {
         /// Lists the snapshots in the backup repository, oldest first.
         ListSnapshots = GET "/x/snapshots",
             state: Lookup, node: Manager, token: Deny, session: Deny, peer: Deny,
-            request: Empty, response: Json<Vec<Snapshot>>;
+            request: Empty, response: Json<SnapshotList>;
         /// Takes snapshots of the given volumes. Without any: of all with `backup`, and of the cluster's state.
         TakeSnapshots = POST "/x/snapshots",
             state: Lookup, node: Manager, token: Deny, session: Deny, peer: Deny,
@@ -584,7 +584,7 @@ described_endpoints! {
         /// Takes a snapshot of volumes on this host.
         TakeSnapshot = POST "/x/host/snapshots",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,
-            request: Json<TakeRequest>, response: Json<Snapshot>;
+            request: Json<TakeRequest>, response: Json<Taken>;
         /// Fetches snapshots, and then replaces the data of volumes on this host with them.
         RestoreSnapshots = POST "/x/host/snapshots/restore",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,

@@ -4,6 +4,7 @@
 
 mod jobs;
 pub(crate) mod schedule;
+mod trial;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,7 +14,9 @@ use scheduler::backups;
 use scheduler::control_plane::Command;
 use wharfie_api_types::x::snapshot::RepositoryView;
 use wharfie_cluster::identity::new_secret;
-use wharfie_model::backup::{BackupStatus, Repository, RepositoryAccess, RepositoryNode, Snapshot};
+use wharfie_model::backup::{
+    BackupStatus, Repository, RepositoryAccess, RepositoryNode, Snapshot, SnapshotList,
+};
 use wharfie_model::cluster::Secret;
 use wharfie_model::node::{Node, NodeState};
 use wharfie_sys::clock::wall_time;
@@ -32,6 +35,7 @@ pub(super) fn inspect(context: &Context) -> ApiResult<Json<RepositoryView>> {
     let repository = repository(&state)?;
     Ok(Json(RepositoryView {
         id: repository.id.clone(),
+        cluster: repository.cluster(),
         location: repository.access.public_location(),
         environment: repository.access.environment.keys().cloned().collect(),
         state_saved_at: repository
@@ -44,7 +48,7 @@ pub(super) fn inspect(context: &Context) -> ApiResult<Json<RepositoryView>> {
 }
 
 /// `PUT /x/repository`
-pub(super) async fn set(context: &Context, given: RepositoryAccess) -> ApiResult<Empty> {
+pub(super) async fn set(context: &Arc<Context>, given: RepositoryAccess) -> ApiResult<Empty> {
     let given = locate(context, given).await?;
     let (state, owner) = (context.state(), restic(context, &given)?);
     let id = owner.open_or_create().await?;
@@ -78,6 +82,17 @@ pub(super) async fn set(context: &Context, given: RepositoryAccess) -> ApiResult
             repository: Some(Box::new(repository)),
         })
         .await?;
+    // Until then, the passphrase would not restore this cluster.
+    if backups::is_worth_saving(&context.state()) {
+        Job::SaveState.run(context).await.map_err(|error| {
+            refusal(
+                format!(
+                    "the repository is set, but the cluster's state was not saved there: {error}"
+                ),
+                "The leader keeps trying. `wharfie repository inspect` shows the result.",
+            )
+        })?;
+    }
     Ok(Empty)
 }
 
@@ -165,7 +180,7 @@ pub(super) async fn unset(context: &Context) -> ApiResult<Empty> {
 }
 
 /// `GET /x/snapshots`
-pub(super) async fn list(context: &Context) -> ApiResult<Json<Vec<Snapshot>>> {
+pub(super) async fn list(context: &Context) -> ApiResult<Json<SnapshotList>> {
     Ok(Json(
         restic(context, &repository(&context.state())?.access)?
             .snapshots()

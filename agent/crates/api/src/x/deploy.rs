@@ -22,7 +22,7 @@ use wharfie_model::stack::Stack;
 use super::image_resolution::{Baseline, Resolution, ResolvedImages};
 use super::pull_override::FilePolicies;
 use super::restored_workers::wait_for_restored_workers;
-use super::volumes::snapshots::before_update;
+use super::volumes::snapshots::{before_update, predecessors};
 use super::{
     delivery, deploy_check, exposed_port, host_paths, image_resolution, linked_paths, login,
     scoped, wake,
@@ -128,6 +128,7 @@ impl Prepared {
         let mut warnings = host_paths::warnings(&state, &stack, &selected, &survey);
         host_paths::drop_needless_copies(&state, &mut stack, &survey);
         warnings.extend(unowned_volumes(&state, &stack, &selected));
+        warnings.extend(Box::pin(predecessors::warnings(context, &state, &stack, &selected)).await);
         warnings.extend(deploy_check::misnamed_certificates(&stack, &selected));
         warnings.extend(super::dns_provider::check(&state, &stack, &selected)?);
         warnings.extend(drop_unpublished_ports(&mut stack, &state)?);

@@ -2,6 +2,8 @@
 //!
 //! restic has no overall timeout, and retries a request for many minutes. A transfer may rightly take
 //! hours, so the limit applies to the time in which the process reads next to nothing.
+//!
+//! Its exit status does not tell the whole result: see [`Output`].
 
 use std::io;
 use std::process::Stdio;
@@ -9,7 +11,6 @@ use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use serde::Deserialize;
 use thiserror::Error;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::{Child, Command};
@@ -17,12 +18,12 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout};
 use wharfie_sys::tasks;
 
+use super::stderr::{Stderr, summary};
+
 const STALL_TIMEOUT: Duration = Duration::from_secs(45);
 const MIN_PROGRESS_BYTES: u64 = 16 << 10;
 /// How long an interrupted restic may take to remove its lock.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The number of lines that an error shows. The first one usually has the cause, and the last ones the result.
-const MAX_ERROR_LINES: usize = 5;
 
 #[derive(Debug, Error)]
 pub enum ResticError {
@@ -34,23 +35,53 @@ pub enum ResticError {
     Failed { message: String, output: Vec<u8> },
     #[error("the repository does not respond{0}")]
     Stalled(String),
+    #[error("data is missing from the repository, which `restic check` can confirm: {0}")]
+    Missing(String),
+    #[error("restic has stored an incomplete snapshot: {message}")]
+    Partial { id: String, message: String },
+    #[error("the storage has not deleted snapshot {0}")]
+    NotDeleted(String),
     #[error("unexpected output from restic: {0}")]
     Output(String),
 }
 
 impl ResticError {
+    pub fn is_wrong_password(&self) -> bool {
+        self.says("wrong password")
+    }
+
     /// restic has distinct exit codes only since 0.17.
     pub(super) fn says(&self, text: &str) -> bool {
         matches!(self, Self::Failed { message, .. } if message.contains(text))
     }
 }
 
-/// Returns the standard output. `redact` removes credentials from a line of an error.
+/// The result of a process that has exited with 0.
+pub(super) struct Output {
+    pub(super) stdout: Vec<u8>,
+    /// The lines on standard error that are not known to be harmless.
+    pub(super) warnings: Vec<String>,
+}
+
+impl Output {
+    /// Returns the standard output, unless there are warnings.
+    pub(super) fn complete(self) -> Result<Vec<u8>, ResticError> {
+        if self.warnings.is_empty() {
+            return Ok(self.stdout);
+        }
+        Err(ResticError::Failed {
+            message: summary(&self.warnings),
+            output: self.stdout,
+        })
+    }
+}
+
+/// `redact` removes credentials from a line of an error.
 pub(super) async fn run(
     mut command: Command,
     input: &[u8],
     redact: impl Fn(&str) -> String,
-) -> Result<Vec<u8>, ResticError> {
+) -> Result<Output, ResticError> {
     let child = command
         .stderr(Stdio::piped())
         .kill_on_drop(true)
@@ -67,19 +98,20 @@ pub(super) async fn run(
         // If restic has exited, it has said why.
         let _ = stdin.write_all(input).await;
     }
-    let (mut output, mut lines) = (Vec::new(), Vec::new());
+    let (mut output, mut errors) = (Vec::new(), Stderr::default());
     let read_output = async {
         match stdout {
-            Some(stdout) => stdout.read_to_end(&mut output).await,
+            Some(stdout) => Ok(stdout.read_to_end(&mut output).await?),
             None => Ok(0),
         }
     };
     let read_errors = async {
-        let mut stderr = BufReader::new(stderr.ok_or(io::ErrorKind::BrokenPipe)?).split(b'\n');
+        let mut stderr =
+            BufReader::new(stderr.ok_or(io::Error::from(io::ErrorKind::BrokenPipe))?).split(b'\n');
         while let Some(line) = stderr.next_segment().await? {
-            lines.extend(message(&line).map(|text| format!("{:.300}", redact(&text))));
-            if lines.len() > MAX_ERROR_LINES {
-                lines.remove(1);
+            errors.push(&line, &redact);
+            if let Some(line) = errors.missing_for_good() {
+                return Err(ResticError::Missing(line.to_owned()));
             }
         }
         Ok(())
@@ -91,45 +123,20 @@ pub(super) async fn run(
         }
         () = stalled(pid) => None,
     };
-    match status {
-        Some(status) if status.success() => Ok(output),
-        Some(status) if lines.is_empty() => Err(ResticError::Failed {
-            message: status.to_string(),
+    match (status, errors.missing()) {
+        (Some(status), _) if status.success() => Ok(Output {
+            stdout: output,
+            warnings: errors.warnings(),
+        }),
+        (_, Some(line)) => Err(ResticError::Missing(line.to_owned())),
+        (Some(status), None) => Err(ResticError::Failed {
+            message: errors.summary().unwrap_or_else(|| status.to_string()),
             output,
         }),
-        Some(_) => {
-            lines.dedup_by(|one, other| one.contains("retrying") && other.contains("retrying"));
-            Err(ResticError::Failed {
-                message: lines.join("; "),
-                output,
-            })
-        }
-        None => Err(ResticError::Stalled(
-            lines
-                .last()
-                .map_or_else(String::new, |line| format!(": {line}")),
+        (None, None) => Err(ResticError::Stalled(
+            (errors.last()).map_or_else(String::new, |line| format!(": {line}")),
         )),
     }
-}
-
-/// Returns the text of a line on standard error, unless it is part of a stack trace.
-fn message(line: &[u8]) -> Option<String> {
-    #[derive(Deserialize)]
-    struct Json {
-        message: String,
-    }
-    let text = serde_json::from_slice::<Json>(line).map_or_else(
-        |_| String::from_utf8_lossy(line).into_owned(),
-        |it| it.message,
-    );
-    let is_noise = text.starts_with('\t')
-        || !text.trim().contains(' ')
-        || text.starts_with("Is there a repository");
-    (!is_noise).then(|| {
-        text.trim()
-            .trim_start_matches("Fatal: ")
-            .replace('\n', "; ")
-    })
 }
 
 /// Never returns on a kernel without I/O accounting. Source: proc_pid_io(5).

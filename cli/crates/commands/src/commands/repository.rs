@@ -5,8 +5,9 @@ use std::process::ExitCode;
 use clap::Subcommand;
 use hyper::Method;
 use wharfie_api_types::x::snapshot::RepositoryView;
+use wharfie_backup::choice;
 use wharfie_client::Client;
-use wharfie_model::backup::RepositoryAccess;
+use wharfie_model::backup::{RepositoryAccess, SnapshotList};
 use wharfie_model::cluster::Secret;
 use wharfie_output as output;
 
@@ -78,11 +79,13 @@ impl Args {
                 location,
             } => {
                 let access = credentials.access(&location, &passphrase.read_new()?)?;
-                set(&context.node().await?, &access).await?;
+                let client = context.node().await?;
+                let cluster = set(&client, &access).await?.cluster;
                 output::line(access.public_location());
-                output::note(
-                    "Keep the passphrase somewhere else: without it, the backups cannot be restored.",
-                );
+                output::note(format!(
+                    "Keep the passphrase somewhere else: without it, the backups cannot be restored. This cluster's ID in the repository is {cluster}.",
+                ));
+                warn_about_other_clusters(&client, &cluster).await?;
             }
             Command::Inspect => {
                 let view: RepositoryView = context.client().await?.get(PATH).await?;
@@ -95,18 +98,33 @@ impl Args {
 }
 
 /// Warns if the snapshots are left behind: a disk that is not mounted looks like a new location.
-async fn set(client: &Client, access: &RepositoryAccess) -> Result<(), CliError> {
+async fn set(client: &Client, access: &RepositoryAccess) -> Result<RepositoryView, CliError> {
     let previous = match client.get::<RepositoryView>(PATH).await {
         Err(error) if error.status() == Some(409) => None,
         found => Some(found?),
     };
     client.send(Method::PUT, PATH, access).await?;
-    if let Some(previous) = previous
-        && client.get::<RepositoryView>(PATH).await?.id != previous.id
-    {
+    let current: RepositoryView = client.get(PATH).await?;
+    if let Some(previous) = previous.filter(|it| it.id != current.id) {
         output::note(format!(
             "warning: this is not the repository that was at {}, and lacks its snapshots. If its storage is not mounted, mount it and run this command again",
             previous.location
+        ));
+    }
+    Ok(current)
+}
+
+async fn warn_about_other_clusters(client: &Client, own: &str) -> Result<(), CliError> {
+    let list: SnapshotList = client.get("/x/snapshots").await?;
+    if let Err(error) = choice::check_readable(&list) {
+        output::note(format!("warning: {error}"));
+    }
+    let mut others = choice::clusters(&list);
+    others.remove(own);
+    if !others.is_empty() {
+        output::note(format!(
+            "warning: the repository has the backups of other clusters, which this one can read and delete:\n  - {}\nTo bring one back, run `wharfie cluster restore --repository LOCATION --cluster ID` on an empty host.",
+            Vec::from_iter(others.into_values()).join("\n  - ")
         ));
     }
     Ok(())

@@ -7,15 +7,16 @@ use scheduler::backups::{self, retention};
 use scheduler::control_plane::command::{BackupEvent, Command};
 use scheduler::state::State;
 use wharfie_api_types::x::snapshot::{Destination, RestoreRequest};
-use wharfie_backup::restic::NewSnapshot;
+use wharfie_backup::choice;
 use wharfie_model::backup::{BackupStep, CLUSTER_STATE, Repository, Snapshot, SnapshotMark};
 use wharfie_sys::clock::wall_time;
 use wharfie_sys::tasks;
 
+use super::trial::{self, as_user};
 use crate::Context;
 use crate::error::EngineError;
 use crate::x::cluster_backup::{self, BackupContents};
-use crate::x::volumes::snapshots::{repository, restic, restore, take};
+use crate::x::volumes::snapshots::{node_name, repository, restic, restore, take};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Job {
@@ -78,32 +79,23 @@ impl Job {
         state: &State,
         repository: &Repository,
     ) -> Result<Outcome, EngineError> {
-        let restic = restic(context, &repository.access)?;
         Ok(match self {
             Self::Snapshot(names) => {
                 let destination = Destination::Repository {
                     id: repository.id.clone(),
                     access: repository.access.clone(),
+                    cluster: repository.cluster(),
+                    parent: parent(state, names),
                 };
                 Outcome::Taken(take::run(context, state, names, destination).await?)
             }
             Self::SaveState => Outcome::Taken(save_state(context, repository).await?),
             Self::Verify(name) => {
-                let latest = backups::scheduled(state)
-                    .remove(name.as_str())
-                    .and_then(|(_, status)| status.latest);
-                let id = latest
-                    .ok_or_else(|| EngineError::NoSuchVolume(name.clone()))?
-                    .id;
-                restic.verify(&id, name).await?;
-                Outcome::Event(BackupEvent::Verified(id))
+                let passed = trial::run(context, state, repository, name).await?;
+                Outcome::Event(BackupEvent::Verified(passed))
             }
             Self::Prune => {
-                let snapshots = restic.snapshots().await?;
-                let expired = retention::expired(&context.state(), &snapshots);
-                if !expired.is_empty() {
-                    restic.forget(&expired).await?;
-                }
+                prune(context, repository).await?;
                 Outcome::Event(BackupEvent::Pruned)
             }
             Self::Failover(names) => {
@@ -129,13 +121,44 @@ async fn save_state(
     cluster_backup::write(context, BackupContents::default(), &mut archive).await?;
     let sealed = tasks::blocking(move || wharfie_backup::seal(&archive, passphrase.reveal())).await;
     let sealed = sealed.map_err(|error| EngineError::internal(&error))?;
-    let contents = BTreeMap::from([(CLUSTER_STATE.to_owned(), repository.status.series)]);
-    let snapshot = NewSnapshot {
+    let snapshot = Snapshot {
+        id: String::new(),
         at,
-        node: &context.description.hostname,
-        contents: &contents,
+        node: node_name(&context.state(), &context.node),
+        contents: BTreeMap::from([(CLUSTER_STATE.to_owned(), repository.status.series)]),
+        cluster: repository.cluster(),
+        sizes: BTreeMap::from([(CLUSTER_STATE.to_owned(), sealed.len() as u64)]),
     };
-    Ok(restic(context, &repository.access)?
-        .back_up_state(snapshot, &sealed)
-        .await?)
+    // The file is useless unless its passphrase also opens the repository.
+    let restic = restic(context, &repository.user_access())?;
+    (restic.back_up_state(snapshot, &sealed).await).map_err(as_user)
+}
+
+/// Returns the snapshot with which restic compares the files, unless its data may be damaged.
+fn parent(state: &State, names: &[String]) -> Option<String> {
+    let statuses = Vec::from_iter(
+        names
+            .iter()
+            .filter_map(|name| Some(state.volumes.get(name)?.backup_status())),
+    );
+    if (statuses.iter()).any(|it| it.errors.contains_key(&BackupStep::Verify)) {
+        return None;
+    }
+    statuses.into_iter().find_map(|it| Some(it.latest?.id))
+}
+
+/// Deletes the expired snapshots, and then their data. This also shows within an hour if the user could no longer
+/// open the repository, or list its snapshots.
+async fn prune(context: &Context, repository: &Repository) -> Result<(), EngineError> {
+    let restic = restic(context, &repository.user_access())?;
+    let list = restic.snapshots().await.map_err(as_user)?;
+    choice::check_readable(&list)?;
+    let expired = retention::expired(&context.state(), &list.snapshots);
+    if !expired.is_empty() {
+        restic.forget(&expired).await?;
+    }
+    if !expired.is_empty() || repository.status.errors.contains_key(&BackupStep::Prune) {
+        restic.prune().await?;
+    }
+    Ok(())
 }

@@ -8,7 +8,6 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use scheduler::backups::{self, failover};
-use scheduler::reconcile::data::awaited;
 use scheduler::state::State;
 use tokio::time::{Instant, sleep};
 use wharfie_model::backup::{BackupPolicy, Repository};
@@ -54,11 +53,8 @@ pub async fn run_snapshots(context: Arc<Context>) {
 
 /// Returns, and cancels its jobs, when the leader or the repository changes.
 async fn lead(context: &Arc<Context>) {
-    let access = context
-        .state()
-        .repository
-        .as_ref()
-        .map(|it| it.access.clone());
+    let settings = |it: &Repository| (it.access.clone(), it.passphrase.clone());
+    let initial = context.state().repository.as_deref().map(settings);
     let mut schedule = Schedule {
         running: BTreeSet::new(),
         delays: BTreeMap::new(),
@@ -74,7 +70,7 @@ async fn lead(context: &Arc<Context>) {
         let Some(repository) = state
             .repository
             .as_ref()
-            .filter(|it| is_leader && Some(&it.access) == access.as_ref())
+            .filter(|it| is_leader && Some(settings(it)) == initial)
         else {
             return;
         };
@@ -119,8 +115,7 @@ impl Schedule {
                 repository.status.latest.as_ref().is_none_or(|it| {
                     backups::has_passed(BackupPolicy::default().every, it.at, now)
                 });
-            // An empty host that is given the repository must not hide the cluster that was there.
-            let is_worth_it = !state.stacks.is_empty() && awaited::node(state).is_none();
+            let is_worth_it = backups::is_worth_saving(state);
             due.extend((is_worth_it && (is_old || self.saved != digest)).then_some(Job::SaveState));
             if !self.running.iter().any(|it| matches!(it, Job::Verify(_))) {
                 due.extend(

@@ -7,10 +7,12 @@
 //! | [`fetch`] | the node that gets the data | downloads and installs a snapshot |
 //! | [`take`], [`restore`] | a manager | direct those nodes |
 //! | [`before_update`] | a manager | does the same for updates and rollbacks |
+//! | [`predecessors`] | a manager | finds earlier data with the name of a new volume |
 
 pub(crate) mod before_update;
 pub(in crate::x) mod capture;
 pub(in crate::x) mod fetch;
+pub(in crate::x) mod predecessors;
 pub(in crate::x) mod restore;
 mod source;
 pub(in crate::x) mod store;
@@ -20,6 +22,7 @@ use std::sync::Arc;
 
 use http::StatusCode;
 use scheduler::state::State;
+use wharfie_backup::choice::ChoiceError;
 use wharfie_backup::restic::{Restic, ResticError};
 use wharfie_model::backup::{Repository, RepositoryAccess};
 use wharfie_model::id::NodeId;
@@ -83,7 +86,7 @@ pub(in crate::x) fn refusal(message: String, hint: &str) -> EngineError {
     }
 }
 
-fn node_name(state: &State, id: &NodeId) -> String {
+pub(in crate::x) fn node_name(state: &State, id: &NodeId) -> String {
     state
         .nodes
         .get(id)
@@ -93,6 +96,15 @@ fn node_name(state: &State, id: &NodeId) -> String {
 
 fn internal(error: impl std::error::Error + 'static) -> EngineError {
     EngineError::internal(&error)
+}
+
+impl From<ChoiceError> for EngineError {
+    fn from(error: ChoiceError) -> Self {
+        refusal(
+            error.to_string(),
+            "List the snapshots with `wharfie volume snapshots`, and select one with `wharfie volume restore --at ID`.",
+        )
+    }
 }
 
 impl From<ResticError> for EngineError {

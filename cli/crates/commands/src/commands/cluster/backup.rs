@@ -7,7 +7,7 @@ use wharfie_api_types::x::cluster::Restored;
 use wharfie_client::url;
 use wharfie_output as output;
 
-use super::from_repository;
+use super::from_repository::{self, Selection};
 use crate::backup::{self, EncryptionArgs, PassphraseArgs, RunningBefore};
 use crate::commands::{CommandResult, join, volume};
 use crate::deploy;
@@ -78,23 +78,23 @@ pub(super) struct RestoreArgs {
     #[command(flatten)]
     repository: from_repository::Args,
     /// File to read, or `-` for standard input
-    #[arg(required_unless_present = "repository", conflicts_with_all = ["repository", "env", "at", "without_workers"])]
+    #[arg(required_unless_present = "repository", conflicts_with_all = ["repository", "env", "at", "cluster", "skip", "without_workers"])]
     file: Option<PathBuf>,
 }
 
 impl RestoreArgs {
     pub(super) async fn run(self, context: &Context) -> CommandResult {
-        let (input, access) = match &self.file {
+        let (input, selection) = match &self.file {
             Some(file) => (backup::open(file, self.passphrase)?, None),
             None => {
-                let access = self.repository.access(&self.passphrase)?;
-                (self.repository.download(&access).await?, Some(access))
+                let (input, selection) = self.repository.select(&self.passphrase).await?;
+                (input, Some(selection))
             }
         };
         if self.verify {
-            let (mut manifest, state) = wharfie_backup::format::read(input, |_, _| Ok(()))?;
-            if let Some(access) = &access {
-                manifest.volumes = self.repository.verify_volumes(access, &state).await?;
+            let mut manifest = wharfie_backup::verify(input)?;
+            if let Some(selection) = &selection {
+                manifest.volumes = selection.verify_volumes().await?;
             }
             output::line(format!(
                 "The backup is complete and intact. It was created at {}.",
@@ -109,7 +109,7 @@ impl RestoreArgs {
         let options = [
             ("listen", self.listen_addr),
             ("advertise", self.advertise_addr),
-            ("until", self.repository.at.clone()),
+            ("until", selection.as_ref().and_then(Selection::until)),
         ];
         let query: Vec<(&str, &str)> = options
             .iter()
@@ -122,12 +122,8 @@ impl RestoreArgs {
         output::line("This host now replaces the host that created the backup.");
         print_list("Stacks", &restored.stacks);
         print_list("Volumes", &restored.volumes);
-        let finished = match access {
-            Some(access) => {
-                self.repository
-                    .finish(&client, &access, &mut restored)
-                    .await
-            }
+        let finished = match selection {
+            Some(selection) => selection.finish(&client, &mut restored).await,
             None => Ok(()),
         };
         if !restored.worker_volumes.is_empty() {

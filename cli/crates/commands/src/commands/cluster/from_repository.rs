@@ -1,21 +1,28 @@
 //! `cluster restore --repository`: restores the cluster's state, and then its volumes.
 
+use std::collections::BTreeMap;
 use std::io::{Cursor, Read};
 use std::time::Duration;
 
 use hyper::Method;
+use scheduler::backups::new_host::{self, Workers};
 use scheduler::state::State;
 use wharfie_api_types::x::cluster::Restored;
 use wharfie_api_types::x::node::{NodeRemoved, NodeView};
 use wharfie_api_types::x::snapshot::RestoreRequest;
-use wharfie_backup::restic::{Restic, select};
+use wharfie_backup::choice::{self, At, ChoiceError, VolumeSnapshots};
+use wharfie_backup::restic::Restic;
+use wharfie_backup::saved_state::SavedState;
 use wharfie_client::Client;
-use wharfie_model::backup::{CLUSTER_STATE, RepositoryAccess};
+use wharfie_model::backup::{
+    BackupStatus, CLUSTER_STATE, RepositoryAccess, Snapshot, SnapshotList,
+};
 use wharfie_model::data::Data;
 use wharfie_model::node::Role;
+use wharfie_model::time::Timestamp;
 use wharfie_output as output;
 use wharfie_sys::clock::wall_time;
-use wharfie_sys::time_format::{self, rfc3339_seconds};
+use wharfie_sys::time_format::rfc3339_seconds;
 
 use crate::backup::PassphraseArgs;
 use crate::commands::repository::CredentialArgs;
@@ -34,16 +41,84 @@ pub(super) struct Args {
     repository: Option<String>,
     #[command(flatten)]
     credentials: CredentialArgs,
-    /// Restore the state and the volumes as they were at this RFC 3339 time, or this long ago
-    #[arg(long, value_name = "TIME", value_parser = absolute_time)]
-    pub(super) at: Option<String>,
+    /// Restore this cluster, if the repository has several
+    #[arg(long, value_name = "ID")]
+    cluster: Option<String>,
+    /// Restore the state and the volumes as they were at this RFC 3339 time, this long ago, or at this snapshot of the state
+    #[arg(long, value_name = "TIME", value_parser = |text: &str| At::parse(text, wall_time()))]
+    at: Option<At>,
+    /// Do without this snapshot, which cannot be read or has an unusable state; may be repeated
+    #[arg(long, value_name = "SNAPSHOT")]
+    skip: Vec<String>,
     /// Confirm that the workers are lost too, and restore their volumes on this host
     #[arg(long)]
     without_workers: bool,
 }
 
+/// The snapshots that a restore uses, and that `--verify` checks.
+pub(super) struct Selection {
+    access: RepositoryAccess,
+    /// Later snapshots of volumes are not wanted.
+    until: Option<Timestamp>,
+    /// For each volume with `backup` that has data.
+    volumes: BTreeMap<String, Result<Snapshot, ChoiceError>>,
+    /// The volumes whose containers no node could run, with the reason.
+    unplaceable: BTreeMap<String, String>,
+    workers: Workers,
+}
+
 impl Args {
-    pub(super) fn access(&self, passphrase: &PassphraseArgs) -> Result<RepositoryAccess, CliError> {
+    /// Returns the archive with the cluster's state, and the snapshots that go with it.
+    pub(super) async fn select(
+        &self,
+        passphrase: &PassphraseArgs,
+    ) -> Result<(Box<dyn Read + Send>, Selection), CliError> {
+        let access = self.access(passphrase)?;
+        let restic = Restic::new(access.clone(), None);
+        let list = self.without_skipped(restic.snapshots().await?)?;
+        let at = self.at.as_ref().unwrap_or(&At::Latest);
+        let snapshot = choice::state(&list, self.cluster.as_deref(), at).map_err(with_hint)?;
+        let (id, cluster) = (&snapshot.id, &snapshot.cluster);
+        let saved = SavedState::read(&restic, snapshot, &access.password).await;
+        let SavedState {
+            archive,
+            manifest,
+            state,
+        } = saved.map_err(|error| {
+            (CliError::from(error).context(format!("cannot use the state in snapshot {id}")))
+                .hint(format!("To use the state before it, add `--skip {id}`."))
+        })?;
+        output::note(format!(
+            "Using the state of cluster {cluster} that {} saved at {}.",
+            snapshot.node, manifest.created
+        ));
+        let until = match at {
+            At::Latest => None,
+            At::Id(_) => Some(snapshot.at),
+            At::Time(time) => Some(*time),
+        };
+        let workers = if self.without_workers {
+            Workers::Lost
+        } else {
+            Workers::Survive
+        };
+        let selection = Selection {
+            access,
+            until,
+            volumes: select_volumes(&list, &state, until),
+            unplaceable: new_host::unplaceable(&state, &manifest.node, workers, wall_time())?,
+            workers,
+        };
+        for (volume, reason) in &selection.unplaceable {
+            output::note(format!(
+                "warning: volume {volume} can only be restored once a node is suitable for its containers. The new host takes the place of {}, which is not: {reason}",
+                snapshot.node
+            ));
+        }
+        Ok((Box::new(Cursor::new(archive)), selection))
+    }
+
+    fn access(&self, passphrase: &PassphraseArgs) -> Result<RepositoryAccess, CliError> {
         let location = self
             .repository
             .as_ref()
@@ -54,87 +129,107 @@ impl Args {
         self.credentials.access(location, &passphrase.read()?)
     }
 
-    pub(super) async fn download(
-        &self,
-        access: &RepositoryAccess,
-    ) -> Result<Box<dyn Read + Send>, CliError> {
-        let restic = Restic::new(access.clone(), None);
-        let (all, at) = (
-            restic.snapshots().await?,
-            self.at.as_deref().unwrap_or("latest"),
-        );
-        let snapshot = select(&all, CLUSTER_STATE, None, at, wall_time()).map_err(CliError::new)?;
-        output::note(format!(
-            "Using the state that {} saved at {}.",
-            snapshot.node,
-            rfc3339_seconds(snapshot.at)
-        ));
-        let (file, passphrase) = (
-            restic.read_state(&snapshot.id).await?,
-            access.password.reveal().to_owned(),
-        );
-        Ok(wharfie_backup::open(Cursor::new(file), move || {
-            Ok(passphrase)
-        })?)
+    /// A readable snapshot of a volume cannot be skipped: the leader may restore it on its own.
+    fn without_skipped(&self, mut list: SnapshotList) -> Result<SnapshotList, CliError> {
+        for id in &self.skip {
+            let count = list.unreadable.len() + list.snapshots.len();
+            list.unreadable.retain(|it| !id.starts_with(it));
+            (list.snapshots)
+                .retain(|it| !(id.starts_with(&it.id) && it.contents.contains_key(CLUSTER_STATE)));
+            if list.unreadable.len() + list.snapshots.len() == count {
+                return Err(CliError::new(format!("cannot skip {id}: it is neither an unreadable snapshot nor one of a cluster's state"))
+                    .hint("To restore earlier snapshots of the volumes, add `--at TIME`."));
+            }
+        }
+        Ok(list)
+    }
+}
+
+fn with_hint(error: ChoiceError) -> CliError {
+    let hint = match &error {
+        ChoiceError::SeveralClusters(_) | ChoiceError::UnknownCluster { .. } => {
+            "Select one with `--cluster ID`.".to_owned()
+        }
+        ChoiceError::Unreadable(ids) => format!(
+            "They may have the latest data. To restore without them, add `--skip {}`.",
+            ids.join(" --skip ")
+        ),
+        _ => return error.into(),
+    };
+    CliError::from(error).hint(hint)
+}
+
+/// Selects the snapshots as the restored cluster would.
+fn select_volumes(
+    list: &SnapshotList,
+    state: &State,
+    until: Option<Timestamp>,
+) -> BTreeMap<String, Result<Snapshot, ChoiceError>> {
+    let volumes = (state.volumes.values())
+        .filter(|it| it.spec.backup.is_some() && (it.node.is_some() || it.lost_on.is_some()));
+    let selected = volumes.map(|volume| {
+        let name = &volume.spec.name;
+        let status = BackupStatus {
+            inherited_until: until,
+            ..volume.backup_status().forked(wall_time())
+        };
+        let status = Some(&status);
+        (
+            name.clone(),
+            VolumeSnapshots { list, name, status }
+                .replacement()
+                .cloned(),
+        )
+    });
+    selected.collect()
+}
+
+impl Selection {
+    pub(super) fn until(&self) -> Option<String> {
+        self.until.map(rfc3339_seconds)
     }
 
-    /// Downloads and authenticates a snapshot of each volume that a restore would need. Returns their names.
-    pub(super) async fn verify_volumes(
-        &self,
-        access: &RepositoryAccess,
-        state: &State,
-    ) -> Result<Vec<String>, CliError> {
-        let (restic, at) = (
-            Restic::new(access.clone(), None),
-            self.at.as_deref().unwrap_or("latest"),
-        );
-        let (all, mut names) = (restic.snapshots().await?, Vec::new());
-        for volume in state
-            .volumes
-            .values()
-            .filter(|it| it.spec.backup.is_some() && it.node.is_some())
-        {
-            let (name, status) = (&volume.spec.name, volume.backup_status());
-            let is_own = |series: &_| *series == status.series || Some(*series) == status.inherited;
-            let own = Vec::from_iter(
-                all.iter()
-                    .filter(|it| it.contents.get(name).is_some_and(is_own))
-                    .cloned(),
-            );
-            let snapshot =
-                select(&own, name, Some(status.series), at, wall_time()).map_err(CliError::new)?;
-            let verified = restic.verify(&snapshot.id, name).await;
-            verified.map_err(|error| {
-                CliError::new(format!(
-                    "cannot read snapshot {} of volume {name}: {error}",
-                    snapshot.id
-                ))
+    /// Downloads and authenticates the snapshot of each volume. Returns their names.
+    pub(super) async fn verify_volumes(&self) -> Result<Vec<String>, CliError> {
+        let restic = Restic::new(self.access.clone(), None);
+        for (name, snapshot) in &self.volumes {
+            let Snapshot { id, at, .. } = snapshot
+                .as_ref()
+                .map_err(|error| CliError::new(error.to_string()))?;
+            output::note(format!(
+                "Using snapshot {id} of volume {name}, from {}.",
+                rfc3339_seconds(*at)
+            ));
+            restic.verify(id, name).await.map_err(|error| {
+                CliError::from(error).context(format!("cannot read snapshot {id} of volume {name}"))
             })?;
-            names.push(name.clone());
         }
-        Ok(names)
+        Ok(self.volumes.keys().cloned().collect())
     }
 
     /// Restores the lost volumes, and removes from `restored` what needs no more attention.
     pub(super) async fn finish(
         &self,
         client: &Client,
-        access: &RepositoryAccess,
         restored: &mut Restored,
     ) -> Result<(), CliError> {
-        if self.without_workers {
+        if self.workers == Workers::Lost {
             remove_workers(client, restored).await?;
         }
         restored.worker_volumes.clear();
         // The location or its credentials may have changed since the backup.
-        if let Err(error) = client.send(Method::PUT, "/x/repository", access).await {
+        if let Err(error) = client
+            .send(Method::PUT, "/x/repository", &self.access)
+            .await
+        {
             output::note(format!(
-                "warning: the repository keeps its settings from the backup: {error}"
+                "warning: cannot back up to this repository yet: {error}"
             ));
         }
         let (wanted, mut failure) = (lost_volumes(client).await?, None);
         for name in &wanted {
-            failure = restore(client, name).await.err().or(failure);
+            let snapshot = self.volumes.get(name).and_then(|it| it.as_ref().ok());
+            failure = restore(client, name, snapshot).await.err().or(failure);
         }
         let volumes = volume::fetch(client, &[]).await?;
         restored.lost.retain(|data| {
@@ -149,17 +244,23 @@ impl Args {
         {
             output::note(format!(
                 "Bind mounts are not restored. If `wharfie volume snapshots` lists one, get its files with `wharfie volume restore --at {} --into NAME`.",
-                self.at.as_deref().unwrap_or("latest")
+                self.until().as_deref().unwrap_or("latest")
             ));
         }
         let Some(error) = failure else {
             return Ok(());
         };
-        let names = lost_volumes(client).await?.join(" ");
+        let names = lost_volumes(client).await?;
+        let remedy = if names.iter().any(|it| self.unplaceable.contains_key(it)) {
+            "Make this host suitable with `wharfie node update`, for example with `--label-add KEY=VALUE`, or join a node that is."
+        } else {
+            "Resolve that first."
+        };
         Err(error
             .context("the cluster is restored, but not all of its volumes")
             .hint(format!(
-                "Once that is resolved, run `wharfie volume restore --at latest {names}`."
+                "{remedy} The volumes of services with `on_node_loss: restore` are then restored automatically. For the others, run `wharfie volume restore --at latest {}`.",
+                names.join(" ")
             )))
     }
 }
@@ -178,10 +279,16 @@ async fn remove_workers(client: &Client, restored: &mut Restored) -> Result<(), 
     Ok(())
 }
 
-async fn restore(client: &Client, name: &String) -> Result<(), CliError> {
+/// Without a snapshot, the node reports why there is none.
+async fn restore(
+    client: &Client,
+    name: &String,
+    snapshot: Option<&Snapshot>,
+) -> Result<(), CliError> {
     let (request, mut attempts) = (
         RestoreRequest {
             volumes: vec![name.clone()],
+            at: snapshot.map(|it| it.id.clone()),
             ..RestoreRequest::default()
         },
         0,
@@ -210,10 +317,4 @@ async fn lost_volumes(client: &Client) -> Result<Vec<String>, CliError> {
         .filter(|it| it.status.as_ref().is_some_and(|it| it.is_lost))
         .map(|it| it.name)
         .collect())
-}
-
-fn absolute_time(text: &str) -> Result<String, &'static str> {
-    time_format::parse(text, wall_time())
-        .map(rfc3339_seconds)
-        .ok_or("expected a time such as 2027-01-31T08:00:00Z, or an age such as 36h")
 }

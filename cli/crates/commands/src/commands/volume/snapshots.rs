@@ -5,10 +5,12 @@ use std::process::ExitCode;
 use hyper::Method;
 use serde_json::json;
 use wharfie_api_types::x::snapshot::{RestoreRequest, RestoredVolume};
+use wharfie_backup::choice;
 use wharfie_client::Client;
-use wharfie_model::backup::Snapshot;
+use wharfie_model::backup::{Snapshot, SnapshotList};
 use wharfie_output as output;
 use wharfie_output::template::RowFormat;
+use wharfie_syntax::human::decimal_size;
 use wharfie_sys::time_format::{rfc3339, rfc3339_seconds, unix_seconds};
 
 use crate::backup::RunningBefore;
@@ -50,25 +52,39 @@ pub(super) struct ListArgs {
 
 impl ListArgs {
     pub(super) async fn run(self, context: &Context) -> CommandResult {
-        let all: Vec<Snapshot> = context.client().await?.get("/x/snapshots").await?;
-        let snapshots = all.iter().rev().filter(|it| {
-            self.volumes.is_empty()
-                || self
-                    .volumes
-                    .iter()
-                    .any(|name| it.contents.contains_key(name))
-        });
+        let list: SnapshotList = context.client().await?.get("/x/snapshots").await?;
+        if let Err(error) = choice::check_readable(&list) {
+            output::note(format!("warning: {error}"));
+        }
+        let is_listed = |name: &String| self.volumes.is_empty() || self.volumes.contains(name);
+        let snapshots =
+            (list.snapshots.iter().rev()).filter(|it| it.contents.keys().any(is_listed));
         if self.quiet {
             snapshots.for_each(|it| output::line(&it.id));
             return Ok(ExitCode::SUCCESS);
         }
         let row = |it: &Snapshot| {
-            let volumes = Vec::from_iter(it.contents.keys().cloned()).join(",");
-            json!({"ID": it.id, "Node": it.node, "Time": rfc3339_seconds(it.at), "Volumes": volumes})
+            let listed = || it.contents.iter().filter(|(name, _)| is_listed(name));
+            let mut series = Vec::from_iter(listed().map(|(_, since)| rfc3339_seconds(*since)));
+            if series.iter().all(|it| Some(it) == series.first()) {
+                series.truncate(1);
+            }
+            let size = listed().try_fold(0, |sum, (name, _)| {
+                Some(it.sizes.get(name)?.saturating_add(sum))
+            });
+            json!({
+                "ID": it.id,
+                "Time": rfc3339_seconds(it.at),
+                "Cluster": it.cluster,
+                "Node": it.node,
+                "Series": series.join(","),
+                "Size": size.map_or_else(|| "N/A".to_owned(), decimal_size),
+                "Volumes": Vec::from_iter(it.contents.keys().cloned()).join(","),
+            })
         };
         output::result(self.format.list(
             &[],
-            &["ID", "Time", "Node", "Volumes"],
+            &["ID", "Time", "Cluster", "Node", "Series", "Size", "Volumes"],
             snapshots.map(row).collect(),
         )?);
         Ok(ExitCode::SUCCESS)
@@ -94,6 +110,9 @@ pub(super) async fn restore(
             it.volume,
             it.left_out.join(" and ")
         ));
+    }
+    for warning in plan.iter().flat_map(|it| &it.warnings) {
+        output::note(format!("warning: {warning}"));
     }
     confirm(client, &plan, yes)?;
     if client.is_dry_run() {

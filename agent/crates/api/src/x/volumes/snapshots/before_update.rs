@@ -92,6 +92,7 @@ pub(in crate::x) async fn restore(
             at: *at,
             overwrites: true,
             left_out: Vec::new(),
+            warnings: Vec::new(),
         });
     }
     if !request.preview {

@@ -16,13 +16,13 @@ use std::time::{Duration, Instant};
 
 use scheduler::backups;
 use tokio::time::timeout;
-use wharfie_api_types::x::snapshot::{Destination, TakeRequest};
+use wharfie_api_types::x::snapshot::{Destination, TakeRequest, Taken};
 use wharfie_archive::mirror::Mirror;
-use wharfie_backup::restic::NewSnapshot;
+use wharfie_backup::restic::ResticError;
 use wharfie_model::backup::{RepositoryAccess, Snapshot};
 use wharfie_model::time::Timestamp;
 use wharfie_runtime::files::with_host_directory;
-use wharfie_sys::{if_exists, tasks, tree};
+use wharfie_sys::{disk_usage, if_exists, tasks, tree};
 use wharfie_volume::MountGuard;
 
 use super::super::host::RESUME_TIMEOUT;
@@ -58,16 +58,22 @@ struct Capture {
 pub(in crate::x) async fn run(
     context: &Arc<Context>,
     request: TakeRequest,
-) -> Result<Snapshot, EngineError> {
+) -> Result<Taken, EngineError> {
     request
         .contents
         .keys()
         .try_for_each(|name| check_name(name))?;
     match request.destination.clone() {
-        Destination::Repository { id, access } => upload(context, request, &id, &access).await,
+        Destination::Repository {
+            id,
+            access,
+            cluster,
+            parent,
+        } => upload(context, request, &id, &access, cluster, parent.as_deref()).await,
         Destination::Local { keep } => tasks::spawn(keep_locally(context.clone(), request, keep))
             .await
-            .map_err(internal)?,
+            .map_err(internal)?
+            .map(Taken::Complete),
     }
 }
 
@@ -76,7 +82,9 @@ async fn upload(
     request: TakeRequest,
     id: &str,
     access: &RepositoryAccess,
-) -> Result<Snapshot, EngineError> {
+    cluster: String,
+    previous: Option<&str>,
+) -> Result<Taken, EngineError> {
     let (received, restic, parent) = (
         Instant::now(),
         restic(context, access)?,
@@ -107,13 +115,29 @@ async fn upload(
         .await?;
     let captured = tasks::spawn(async { (capture.run().await, capture) });
     let (at, capture) = captured.await.map_err(internal)?;
-    let snapshot = NewSnapshot {
+    let copies = capture.copies.iter();
+    let copies =
+        Vec::from_iter(copies.map(|it| (it.name.clone(), it.mirror.directory().to_owned())));
+    let snapshot = Snapshot {
+        id: String::new(),
         at: at?,
-        node: &context.description.hostname,
-        contents: &capture.request.contents,
+        node: capture.request.node,
+        contents: capture.request.contents,
+        cluster,
+        sizes: disk_usage::of(copies).await,
     };
     known.extend(capture.copies.into_iter().map(|it| (it.name, it.mirror)));
-    Ok(restic.back_up(snapshot, &parent, &capture.lock).await?)
+    match restic
+        .back_up(snapshot, previous, &parent, &capture.lock)
+        .await
+    {
+        Ok(snapshot) => Ok(Taken::Complete(snapshot)),
+        Err(ref error @ ResticError::Partial { ref id, .. }) => Ok(Taken::Partial {
+            id: id.clone(),
+            problem: error.to_string(),
+        }),
+        Err(error) => Err(error.into()),
+    }
 }
 
 async fn keep_locally(
@@ -121,11 +145,7 @@ async fn keep_locally(
     request: TakeRequest,
     keep: BTreeSet<Timestamp>,
 ) -> Result<Snapshot, EngineError> {
-    let (received, parent, node) = (
-        Instant::now(),
-        store::local(&context),
-        context.description.hostname.clone(),
-    );
+    let (received, parent) = (Instant::now(), store::local(&context));
     let lock = store::lock(&parent).await.map_err(internal)?;
     let mut capture = Capture {
         context,
@@ -145,10 +165,10 @@ async fn keep_locally(
         })
         .await?;
     Ok(Snapshot {
-        id: String::new(),
         at,
-        node,
+        node: capture.request.node,
         contents: capture.request.contents,
+        ..Snapshot::default()
     })
 }
 

@@ -11,8 +11,8 @@ use scheduler::control_plane::{Command, check_copy};
 use scheduler::reconcile::data::bind_backups;
 use scheduler::state::State;
 use wharfie_api_types::x::snapshot::{RestoreRequest, RestoredVolume, Source};
-use wharfie_backup::restic::select;
-use wharfie_model::backup::Snapshot;
+use wharfie_backup::choice::{At, VolumeSnapshots};
+use wharfie_model::backup::{Snapshot, SnapshotList};
 use wharfie_model::id::NodeId;
 use wharfie_sys::clock::wall_time;
 use wharfie_sys::time_format::rfc3339_seconds;
@@ -32,12 +32,14 @@ pub(in crate::x) async fn run(
 ) -> Result<Vec<RestoredVolume>, EngineError> {
     let sources = sources(&request)?;
     wait_for_restored_workers(context).await?;
-    let repository = repository(&context.state())?;
+    // The list has every snapshot that this state records, but may lack those of a later one.
+    let recorded = context.state();
+    let repository = repository(&recorded)?;
     let snapshots = restic(context, &repository.access)?.snapshots().await?;
     let (state, targets) = (context.state(), Vec::from_iter(sources.keys().cloned()));
     let (mut plan, mut downloads) = (Vec::new(), BTreeMap::<NodeId, Vec<_>>::new());
     for (volume, name) in sources {
-        let snapshot = choose(&state, &snapshots, &name, request.at.as_deref())?;
+        let (snapshot, warnings) = choose(&recorded, &snapshots, &name, request.at.as_deref())?;
         let (node, overwrites) = place(&state, &context.node, &volume, &targets, &request)?;
         let others = snapshot
             .contents
@@ -50,6 +52,7 @@ pub(in crate::x) async fn run(
             at: snapshot.at,
             overwrites,
             left_out: others.cloned().collect(),
+            warnings,
         });
         let source = Source::Repository {
             access: Box::new(repository.access.clone()),
@@ -126,49 +129,31 @@ fn sources(request: &RestoreRequest) -> Result<BTreeMap<String, String>, EngineE
     }
 }
 
-/// Selects a snapshot. The latest one for unavailable data is never one that a restore has since discarded.
+/// Selects a snapshot, and warns about others that the user may have meant.
 fn choose<'a>(
     state: &State,
-    snapshots: &'a [Snapshot],
+    list: &'a SnapshotList,
     name: &str,
     at: Option<&str>,
-) -> Result<&'a Snapshot, EngineError> {
-    let hint = "List the snapshots with `wharfie volume snapshots`, and select one with `wharfie volume restore --at ID`.";
-    let find = |series, at: &str| {
-        select(snapshots, name, series, at, wall_time()).map_err(|text| refusal(text, hint))
+) -> Result<(&'a Snapshot, Vec<String>), EngineError> {
+    let volume = state.volumes.get(name);
+    let status = volume.map(|it| it.backup_status());
+    let snapshots = VolumeSnapshots {
+        list,
+        name,
+        status: status.as_ref(),
     };
-    let Some(volume) = state.volumes.get(name) else {
-        return find(None, at.unwrap_or("latest"));
+    let is_lost = volume.is_some_and(|it| failover::is_unavailable(state, it));
+    let at = at.map(|text| At::parse(text, wall_time())).transpose()?;
+    let chosen = match &at {
+        None => snapshots.replacement()?,
+        Some(At::Latest) if is_lost && snapshots.has_own() => snapshots.replacement()?,
+        Some(at) => snapshots.select(at)?,
     };
-    let status = volume.backup_status();
-    let mut candidates = std::iter::once(status.series).chain(status.inherited);
-    let series = candidates.find(|series| {
-        snapshots
-            .iter()
-            .any(|it| it.contents.get(name) == Some(series))
-    });
-    if let Some(at) = at.filter(|at| {
-        *at != "latest" || series.is_none() || !failover::is_unavailable(state, volume)
-    }) {
-        return find(series, at);
-    }
-    let until = status
-        .inherited_until
-        .filter(|_| series == status.inherited);
-    let latest = find(
-        series,
-        &until.map_or_else(|| "latest".to_owned(), rfc3339_seconds),
-    )?;
-    if latest.contents.get(name) == series.as_ref() && Some(latest.at) >= status.restored_at {
-        return Ok(latest);
-    }
-    match &status.restored_from {
-        Some(id) => find(series, id),
-        None => Err(refusal(
-            format!("all snapshots of volume {name} are of earlier data, which was since replaced"),
-            hint,
-        )),
-    }
+    Ok((
+        chosen,
+        snapshots.alternatives(chosen, &at.unwrap_or(At::Latest)),
+    ))
 }
 
 /// Returns the node that gets a volume's data, and whether that replaces data there.

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use scheduler::backups;
 use scheduler::state::State;
-use wharfie_api_types::x::snapshot::{Destination, TakeRequest};
+use wharfie_api_types::x::snapshot::{Destination, TakeRequest, Taken};
 use wharfie_model::backup::{BackupPolicy, Snapshot};
 use wharfie_model::id::NodeId;
 use wharfie_sys::clock::wall_time;
 
 use super::super::{check_single_copy, home, hooks_of, running_users};
-use super::capture;
+use super::{capture, node_name, repository, restic};
 use crate::error::{EngineError, bad_request};
 use crate::{Context, proxy};
 
@@ -60,9 +60,38 @@ pub(in crate::x) async fn run(
             Destination::Local { .. } => Duration::MAX,
         }),
         destination,
+        node: node_name(state, node),
     };
-    match proxy::volume_target(context, state, node, first)? {
-        Some(target) => proxy::post_job(context, &target, "/x/host/snapshots", &request).await,
-        None => capture::run(context, request).await,
+    let taken = match proxy::volume_target(context, state, node, first)? {
+        Some(target) => proxy::post_job(context, &target, "/x/host/snapshots", &request).await?,
+        None => capture::run(context, request.clone()).await?,
+    };
+    match taken {
+        Taken::Complete(snapshot) => Ok(snapshot),
+        Taken::Partial { id, problem } => Err(EngineError::Conflict(
+            match discard(context, state, &request, &id).await {
+                Ok(()) => problem,
+                Err(error) => format!(
+                    "{problem}. Delete it with `restic forget {id}`, which has failed here: {error}"
+                ),
+            },
+        )),
     }
+}
+
+/// Deletes an incomplete snapshot, which must not pass for a backup.
+async fn discard(
+    context: &Context,
+    state: &State,
+    request: &TakeRequest,
+    id: &str,
+) -> Result<(), EngineError> {
+    let restic = restic(context, &repository(state)?.access)?;
+    // The node must not get any other snapshot deleted this way.
+    let is_requested =
+        |it: &Snapshot| it.id == id && it.contents == request.contents && it.at >= request.now;
+    if restic.snapshots().await?.snapshots.iter().any(is_requested) {
+        restic.forget(&[id]).await?;
+    }
+    Ok(())
 }
