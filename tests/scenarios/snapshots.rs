@@ -1,6 +1,7 @@
 //! Volumes are backed up to a restic repository, and come back from it on any host.
 
 mod choice;
+mod confinement;
 
 use std::fs;
 

@@ -4,7 +4,10 @@
 //! our tags are left alone.
 //!
 //! Reading takes no lock, so that a restore works with a repository that is full, locked or read-only.
+//!
+//! Every node can write to the repository, so restic runs in a sandbox: see `confinement`.
 
+mod confinement;
 mod lock_owner;
 mod process;
 mod stderr;
@@ -13,7 +16,9 @@ mod tags;
 mod tests;
 
 use std::collections::BTreeSet;
-use std::fs::File;
+use std::fs::{DirBuilder, File};
+use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
@@ -26,6 +31,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 use wharfie_model::backup::{CLUSTER_STATE, RepositoryAccess, Snapshot, SnapshotList};
 use wharfie_model::cluster::Secret;
+use wharfie_sys::sandbox::{Access, Privileges, Sandbox};
 
 use self::process::Output;
 pub use self::process::ResticError;
@@ -96,6 +102,8 @@ impl Restic {
 
     /// Like [`Self::id`], but creates a missing repository.
     pub async fn open_or_create(&self) -> Result<String> {
+        // The sandbox has only what exists.
+        self.access.directory().map(create_directory).transpose()?;
         // restic never overwrites a repository. Reading first would not do: 0.18 keeps retrying a missing bucket.
         match self.write(&["init"], &[]).await {
             Err(error @ ResticError::Stalled(_)) => Err(error),
@@ -112,18 +120,12 @@ impl Restic {
             id: String,
             current: bool,
         }
-        let add = [
-            "key",
-            "add",
-            "--user",
-            TAG,
-            "--new-password-file",
-            "/dev/stdin",
-        ];
+        let add = ["key", "add", "--user", TAG];
         self.write(&add, password.reveal().as_bytes()).await?;
         let mut new = self.clone();
         (new.access.password, new.access.key) = (password, None);
-        let keys: Vec<Key> = parse(&new.read(&["key", "list", "--json"]).await?)?;
+        // restic 0.14 takes a lock here, even with `--no-lock`.
+        let keys: Vec<Key> = parse(&new.write(&["key", "list", "--json"], &[]).await?)?;
         new.access.key = keys.into_iter().find(|key| key.current).map(|key| key.id);
         Ok(new.access)
     }
@@ -148,7 +150,7 @@ impl Restic {
             TAG,
         ];
         let output = self
-            .run_with_warnings(self.command(&arguments), &[])
+            .run_with_warnings(&self.reader(), self.command(&arguments), &[])
             .await?;
         let listed = parse::<Vec<tags::Listed>>(&output.stdout)?.into_iter();
         let mut snapshots = listed.map(tags::read).collect::<Result<Vec<_>>>()?;
@@ -217,7 +219,11 @@ impl Restic {
                 .args(snapshot.contents.keys());
             Ok(command)
         };
-        match self.with_lock(command, &[]).await {
+        let sandbox = (snapshot.contents.keys()).fold(self.writer(), |sandbox, name| {
+            sandbox.with(directory.join(name), Access::ReadOnly)
+        });
+        let sandbox = sandbox.with_privileges(Privileges::AnyFile);
+        match self.with_lock(&sandbox, command, &[]).await {
             Ok(output) => {
                 snapshot_id(&output).ok_or_else(|| ResticError::Output("no snapshot ID".to_owned()))
             }
@@ -232,14 +238,10 @@ impl Restic {
     pub async fn back_up_state(&self, snapshot: Snapshot, file: &[u8]) -> Result<Snapshot> {
         // A pipe would not do: if this process died, restic would take the truncated input for the file.
         let directory = tempfile::tempdir()?;
-        std::fs::write(directory.path().join(CLUSTER_STATE), file)?;
-        self.back_up(
-            snapshot,
-            None,
-            directory.path(),
-            &File::open(directory.path())?,
-        )
-        .await
+        let path = directory.path().join(CLUSTER_STATE);
+        std::fs::write(&path, file)?;
+        self.back_up(snapshot, None, directory.path(), &File::open(path)?)
+            .await
     }
 
     pub async fn read_state(&self, snapshot: &str) -> Result<Vec<u8>> {
@@ -264,7 +266,9 @@ impl Restic {
                 .contains("--sparse")
                 .then_some("--sparse"),
         );
-        self.run(command, &[]).await.map(drop)
+        let sandbox = self.reader().with(parent, Access::ReadWrite);
+        let sandbox = sandbox.with_privileges(Privileges::AnyFile);
+        self.run_in(&sandbox, command, &[]).await.map(drop)
     }
 
     /// Downloads, authenticates and discards all files of a volume.
@@ -294,17 +298,22 @@ impl Restic {
     }
 
     async fn write(&self, arguments: &[&str], input: &[u8]) -> Result<Vec<u8>> {
-        self.with_lock(|| Ok(self.command(arguments)), input).await
+        self.with_lock(&self.writer(), || Ok(self.command(arguments)), input)
+            .await
     }
 
     async fn with_lock(
         &self,
+        sandbox: &Sandbox,
         command: impl Fn() -> Result<Command>,
         input: &[u8],
     ) -> Result<Vec<u8>> {
         let deadline = Instant::now() + LOCK_TIMEOUT;
         loop {
-            match self.run(lock_owner::name(command()?)?, input).await {
+            match self
+                .run_in(sandbox, lock_owner::name(command()?)?, input)
+                .await
+            {
                 Err(error) if error.says("already locked") && Instant::now() < deadline => {
                     self.remove_stale_locks().await?;
                     sleep(LOCK_RETRY_DELAY).await;
@@ -317,17 +326,29 @@ impl Restic {
     /// Removes the locks of this host's dead processes, and those that were not refreshed for 30 minutes.
     async fn remove_stale_locks(&self) -> Result<()> {
         let unlock = lock_owner::name(self.command(&["unlock"]))?;
-        self.run(unlock, &[]).await.map(drop)
+        self.run_in(&self.writer(), unlock, &[]).await.map(drop)
+    }
+
+    /// Runs a command that only reads the repository.
+    async fn run(&self, command: Command, input: &[u8]) -> Result<Vec<u8>> {
+        self.run_in(&self.reader(), command, input).await
     }
 
     /// Fails after a warning too: restic exits with 0 after it has skipped a part of its work.
-    async fn run(&self, command: Command, input: &[u8]) -> Result<Vec<u8>> {
-        self.run_with_warnings(command, input).await?.complete()
+    async fn run_in(&self, sandbox: &Sandbox, command: Command, input: &[u8]) -> Result<Vec<u8>> {
+        self.run_with_warnings(sandbox, command, input)
+            .await?
+            .complete()
     }
 
-    async fn run_with_warnings(&self, command: Command, input: &[u8]) -> Result<Output> {
+    async fn run_with_warnings(
+        &self,
+        sandbox: &Sandbox,
+        command: Command,
+        input: &[u8],
+    ) -> Result<Output> {
         let location = self.location();
-        process::run(command, input, |text| {
+        process::run(sandbox, command, input, |text| {
             text.replace(location, &self.access.public_location())
         })
         .await
@@ -369,6 +390,11 @@ impl Restic {
             .env("TZ", "UTC");
         command
     }
+}
+
+fn create_directory(path: &Path) -> io::Result<()> {
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
+    created.map_err(|error| io::Error::other(format!("cannot create {}: {error}", path.display())))
 }
 
 /// Reads the ID from the summary of `backup --json`.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -91,6 +92,15 @@ impl RepositoryAccess {
             Some(((scheme, _), (_, host))) => format!("{scheme}://***@{host}"),
             None => location.to_owned(),
         }
+    }
+
+    /// Returns the directory, if the location is a path.
+    pub fn directory(&self) -> Option<&Path> {
+        let location = self.location.reveal();
+        let is_path = location.starts_with(['/', '.']) || !location.contains(':');
+        (location.strip_prefix("local:"))
+            .or(is_path.then_some(location))
+            .map(Path::new)
     }
 }
 

@@ -6,7 +6,6 @@ mod jobs;
 pub(crate) mod schedule;
 mod trial;
 
-use std::path::Path;
 use std::sync::Arc;
 
 use futures::future::try_join_all;
@@ -102,12 +101,7 @@ async fn locate(
     given: RepositoryAccess,
 ) -> Result<RepositoryAccess, EngineError> {
     let location = given.location.reveal();
-    let is_path = location.starts_with('/') || !location.contains(':');
-    let directory = location
-        .strip_prefix("local:")
-        .or(is_path.then_some(location))
-        .map(Path::new);
-    let id = match (location.strip_prefix("node:"), directory) {
+    let id = match (location.strip_prefix("node:"), given.directory()) {
         (Some(name), _) => super::volumes::node_id(context, name)?,
         // `cluster restore` on the host that has kept the repository.
         (_, Some(it)) if it == context.data_root.join(node_repository::DIRECTORY) => {
@@ -116,6 +110,11 @@ async fn locate(
         (_, Some(it)) if it.is_relative() || it.starts_with(&context.data_root) => {
             return Err(bad_request(
                 "a repository's directory must be an absolute path outside of the data root",
+            ));
+        }
+        (_, Some(it)) if context.data_root.starts_with(it) => {
+            return Err(bad_request(
+                "a repository's directory must not contain the data root",
             ));
         }
         (None, _) => {

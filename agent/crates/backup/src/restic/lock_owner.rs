@@ -9,7 +9,7 @@ use std::io;
 
 use tokio::process::Command;
 
-/// Makes a command run under that name. This needs `CAP_SYS_ADMIN`, so it must precede any confinement.
+/// Makes a command run under that name. The command must stay in this PID namespace.
 #[cfg(target_os = "linux")]
 pub(super) fn name(mut command: Command) -> io::Result<Command> {
     use std::os::unix::fs::MetadataExt as _;

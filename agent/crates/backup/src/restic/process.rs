@@ -16,6 +16,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use tokio::process::{Child, Command};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout};
+use wharfie_sys::sandbox::Sandbox;
 use wharfie_sys::tasks;
 
 use super::stderr::{Stderr, summary};
@@ -78,18 +79,16 @@ impl Output {
 
 /// `redact` removes credentials from a line of an error.
 pub(super) async fn run(
+    sandbox: &Sandbox,
     mut command: Command,
     input: &[u8],
     redact: impl Fn(&str) -> String,
 ) -> Result<Output, ResticError> {
-    let child = command
-        .stderr(Stdio::piped())
-        .kill_on_drop(true)
-        .spawn()
-        .map_err(|error| match error.kind() {
-            io::ErrorKind::NotFound => ResticError::NotInstalled,
-            _ => error.into(),
-        })?;
+    command.stderr(Stdio::piped()).kill_on_drop(true);
+    let child = sandbox.spawn(command).map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound => ResticError::NotInstalled,
+        _ => error.into(),
+    })?;
     let mut guard = Interrupter(None);
     let child = guard.0.insert(child);
     // The pipes stay with the child, so that it can still write when it is interrupted.

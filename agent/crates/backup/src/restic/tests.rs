@@ -43,7 +43,7 @@ impl Repository {
         };
         let (parent, lock) = (
             parent.map(|it| it.id.as_str()),
-            File::open(directory).unwrap(),
+            tempfile::tempfile().unwrap(),
         );
         self.restic
             .back_up(snapshot, parent, directory, &lock)

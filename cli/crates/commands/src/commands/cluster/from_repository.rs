@@ -17,6 +17,7 @@ use wharfie_client::Client;
 use wharfie_model::backup::{
     BackupStatus, CLUSTER_STATE, RepositoryAccess, Snapshot, SnapshotList,
 };
+use wharfie_model::cluster::Secret;
 use wharfie_model::data::Data;
 use wharfie_model::node::Role;
 use wharfie_model::time::Timestamp;
@@ -126,7 +127,12 @@ impl Args {
         if location.starts_with("node:") {
             return Err(CliError::new("a node serves its repository only to its own cluster").hint("Specify the directory `repository` in its data root, as a path or with `sftp:`."));
         }
-        self.credentials.access(location, &passphrase.read()?)
+        let mut access = self.credentials.access(location, &passphrase.read()?)?;
+        // Neither restic nor the node runs in this directory.
+        if let Some(directory) = access.directory() {
+            access.location = Secret::new(std::path::absolute(directory)?.to_string_lossy());
+        }
+        Ok(access)
     }
 
     /// A readable snapshot of a volume cannot be skipped: the leader may restore it on its own.

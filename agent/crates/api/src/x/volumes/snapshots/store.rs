@@ -4,6 +4,7 @@
 //! snapshots/mirrors/NAME/      what restic reads; kept, so that the next snapshot writes only changes
 //! snapshots/local/NAME/TIME/   a snapshot from before an update
 //! snapshots/cache/             restic's cache
+//! snapshots/*.lock             the lock of the directory with that name
 //! ```
 
 use std::collections::BTreeSet;
@@ -37,13 +38,14 @@ pub(super) fn local_name(at: Timestamp) -> String {
     at.as_nanos().to_string()
 }
 
-/// Creates and locks a directory. The restic of an earlier process may still be reading it.
+/// Creates and locks a directory. The restic of an earlier process may still be reading it, and has
+/// inherited the lock. That is a file, because a directory would lead out of restic's sandbox.
 pub(super) async fn lock(directory: &Path) -> io::Result<File> {
     DirBuilder::new()
         .recursive(true)
         .mode(0o700)
         .create(directory)?;
-    let file = File::open(directory)?;
+    let file = File::create(directory.with_extension("lock"))?;
     loop {
         match file.try_lock() {
             Err(std::fs::TryLockError::WouldBlock) => sleep(Duration::from_millis(100)).await,
