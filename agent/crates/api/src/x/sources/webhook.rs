@@ -3,11 +3,12 @@
 //! | server | header | value |
 //! |---|---|---|
 //! | GitHub | `X-Hub-Signature-256` | `sha256=` and the HMAC-SHA256 of the body in hex |
-//! | Gitea, Forgejo | `X-Gitea-Signature` | the HMAC-SHA256 of the body in hex |
+//! | Gitea, Forgejo | `X-Gitea-Signature` | the HMAC-SHA256 in hex of the body or, in a form, of the field `payload` |
 //! | GitLab | `X-Gitlab-Token` | the secret itself |
 
 use http::HeaderMap;
 use ring::hmac;
+use url::form_urlencoded;
 use wharfie_model::cluster::Secret;
 
 const GITHUB: &str = "x-hub-signature-256";
@@ -24,11 +25,16 @@ pub(crate) const MAX_BYTES: usize = 1 << 20;
 pub(super) fn is_authentic(secret: &Secret, headers: &HeaderMap, body: &[u8]) -> bool {
     let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     let key = hmac::Key::new(hmac::HMAC_SHA256, secret.reveal().as_bytes());
-    let is_signature =
-        |digits: &str| hex::decode(digits).is_ok_and(|tag| hmac::verify(&key, body, &tag).is_ok());
+    let signs = |digits: &str, text: &[u8]| {
+        hex::decode(digits).is_ok_and(|tag| hmac::verify(&key, text, &tag).is_ok())
+    };
+    let signs_form = |digits: &str| {
+        let payload = form_urlencoded::parse(body).find(|(name, _)| name == "payload");
+        payload.is_some_and(|(_, payload)| signs(digits, payload.as_bytes()))
+    };
     let of_github = header(GITHUB).and_then(|value| value.strip_prefix("sha256="));
-    of_github.is_some_and(is_signature)
-        || header(GITEA).is_some_and(is_signature)
+    of_github.is_some_and(|digits| signs(digits, body))
+        || header(GITEA).is_some_and(|digits| signs(digits, body) || signs_form(digits))
         || header(GITLAB).is_some_and(|token| secret.matches(&Secret::new(token)))
 }
 
@@ -53,6 +59,7 @@ mod tests {
     fn accepts_the_form_of_each_server() {
         check(GITHUB, &format!("sha256={SIGNATURE}"), BODY, true);
         check(GITEA, SIGNATURE, BODY, true);
+        check(GITEA, SIGNATURE, "payload=Hello%2C+World%21", true);
         check(GITLAB, SECRET, BODY, true);
     }
 
@@ -62,6 +69,7 @@ mod tests {
         check(GITHUB, "sha256=", BODY, false);
         check(GITEA, &SIGNATURE[..32], BODY, false);
         check(GITEA, SECRET, BODY, false);
+        check(GITEA, SIGNATURE, "payload=another", false);
         check(GITLAB, "", BODY, false);
         check(GITLAB, SIGNATURE, BODY, false);
         check("x-other", SECRET, BODY, false);
