@@ -81,7 +81,19 @@ impl Git {
 
     /// Creates an empty repository whose remote `origin` has this URL.
     pub async fn init(&self, url: &str) -> Result<(), GitError> {
-        self.run(&["init", "--quiet"]).await?;
+        self.init_with(url, &[]).await
+    }
+
+    /// Like [`Git::init`], with the object format that the ID of one of the remote's commits has.
+    pub async fn init_for(&self, url: &str, commit: &str) -> Result<(), GitError> {
+        // Git before 2.29 has no such option.
+        let is_sha256 = commit.len() == 64;
+        let format = is_sha256.then_some("--object-format=sha256");
+        self.init_with(url, format.as_slice()).await
+    }
+
+    async fn init_with(&self, url: &str, options: &[&str]) -> Result<(), GitError> {
+        self.run(&[&["init", "--quiet"], options].concat()).await?;
         self.run(&["remote", "add", "--", "origin", url]).await?;
         Ok(())
     }
@@ -216,5 +228,27 @@ mod tests {
         // Source: git-commit(1), "Commit information".
         let reflog = fs::read_to_string(clone.path().join(".git/logs/HEAD")).unwrap();
         assert!(reflog.contains("<wharfie@localhost>"), "{reflog}");
+    }
+
+    #[tokio::test]
+    async fn fetches_from_a_repository_with_either_object_format() {
+        for format in ["--object-format=sha1", "--object-format=sha256"] {
+            let (origin, clone) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+            let author = Git::default().in_directory(origin.path());
+            author.run(&["init", format]).await.unwrap();
+            let commit = "-c user.name=A -c user.email=a@example.com commit --no-gpg-sign --allow-empty -m first";
+            author
+                .run(&Vec::from_iter(commit.split(' ')))
+                .await
+                .unwrap();
+            let commit = author.run(&["rev-parse", "HEAD"]).await.unwrap();
+
+            let mut git = Git::default().in_directory(clone.path());
+            git.environment = vec![("GIT_ALLOW_PROTOCOL".into(), "file".into())];
+            let url = format!("file://{}", origin.path().display());
+            git.init_for(&url, &commit).await.unwrap();
+            git.fetch("HEAD", History::Shallow).await.unwrap();
+            git.check_out(&commit).await.unwrap();
+        }
     }
 }

@@ -71,7 +71,7 @@ fn choose_commit(lines: &str, revision: &str) -> Option<String> {
 }
 
 fn is_commit(text: &str) -> bool {
-    text.len() == 40
+    matches!(text.len(), 40 | 64)
         && text
             .bytes()
             .all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
@@ -81,7 +81,7 @@ async fn check_out(url: &str, commit: &str, root: &Path) -> Result<(), FetchErro
     let staging =
         StagingDirectory::new(root.to_owned()).map_err(|cause| io_error("create", root, &cause))?;
     let git = user_git().in_directory(staging.path());
-    git.init(url).await.map_err(git_error)?;
+    git.init_for(url, commit).await.map_err(git_error)?;
     git.fetch(commit, History::Shallow)
         .await
         .map_err(git_error)?;
