@@ -233,8 +233,7 @@ fn may_fetch(spec: &SourceSpec, url: &str) -> bool {
         grants: spec.grants.clone(),
     };
     let is_granted = || {
-        let rest = (url.strip_prefix("https://")).or_else(|| url.strip_prefix("http://"));
-        let server = rest
+        let server = (url.strip_prefix("https://"))
             .and_then(|rest| rest.split_once('/'))
             .map_or("", |it| it.0);
         let (host, port) = server.split_once(':').unwrap_or((server, "0"));
@@ -397,6 +396,7 @@ mod tests {
         assert!(check(ssh, "https://example.org:8443/b"));
         for url in [
             "git://127.0.0.1/b",
+            "http://example.org/b",
             "https://example.com.test/b",
             "https://example.org:1@a.test/b",
             "/srv/b",
