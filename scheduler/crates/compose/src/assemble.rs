@@ -64,6 +64,8 @@ pub(super) struct Assembler<'a> {
     pub(super) included_environments: Vec<IncludedEnvironment>,
     /// Directories of fetched files.
     pub(super) fetched_directories: Vec<PathBuf>,
+    /// The top-level `x-wharfie` of the files that were not fetched, merged.
+    local_settings: Option<Node>,
     /// The size of the files read so far.
     total_bytes: usize,
     /// True if a file contains `!reset` or `!override`, so that tags may be left in the merged tree.
@@ -100,6 +102,7 @@ impl<'a> Assembler<'a> {
             including: Vec::new(),
             included_environments: Vec::new(),
             fetched_directories: options.fetched.clone(),
+            local_settings: None,
             total_bytes: 0,
             has_merge_tags: false,
             is_incomplete: false,
@@ -261,6 +264,7 @@ impl<'a> Assembler<'a> {
         document.remove("version");
         let include = document.remove("include");
         self.extend_services(&mut document, path, scope);
+        let settings = document.get("x-wharfie").cloned();
         if let Some(include) = include {
             let mut included = Node::map([], include.key);
             for entry in include.node.items() {
@@ -272,6 +276,9 @@ impl<'a> Assembler<'a> {
             }
             // The including file overrides what it includes.
             document = merge(&FILE, included, document);
+        }
+        if let Some(settings) = settings {
+            self.record_settings(path, settings);
         }
         merge(&FILE, model, document)
     }

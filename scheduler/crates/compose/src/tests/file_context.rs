@@ -40,3 +40,19 @@ fn a_misspelled_extension_is_an_error_if_it_has_settings() {
     assert!(loads("x-wharfie2: {context: prod}"));
     assert!(loads("x-build: {context: .}"));
 }
+
+#[test]
+fn a_fetched_file_cannot_undo_a_local_context() {
+    let load = |fetched: &str| {
+        let files = format!(
+            "=== compose.yaml\nx-wharfie: {{context: prod}}\n\
+             === compose.test.yaml\ninclude: ['git://host/app']\n\
+             === /fetched/app/compose.yaml\nx-wharfie: {fetched}\nservices: {{a: {{image: b}}}}\n"
+        );
+        Case::new(&files).load().ok().map(|project| project.context.map(|it| (it.name, it.is_fetched)))
+    };
+    for fetched in ["{context: other}", "{context: !reset null}", "!reset null", "!override {}"] {
+        assert_eq!(load(fetched), None, "{fetched}");
+    }
+    assert_eq!(load("{context: prod}"), Some(Some(("prod".to_owned(), false))));
+}
