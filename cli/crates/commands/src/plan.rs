@@ -14,7 +14,7 @@ use crate::converge::stack_path;
 use crate::error::CliError;
 
 pub(crate) fn print(plan: &Plan) {
-    output::result(text::render(plan));
+    output::result(output::printable::lines(&text::render(plan)));
 }
 
 /// Requests the node's plan for a deployment, or the reason it would be rejected.

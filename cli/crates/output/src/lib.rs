@@ -5,6 +5,9 @@
 //! `SIGPIPE`. After any other error on standard output, a streaming command exits immediately.
 //! Other commands finish their work and then fail, because `prune` must work on a full disk.
 //!
+//! Other users choose much of the text, such as names, commands and error messages. Tables and messages therefore never
+//! contain control characters, and neither does a result on a terminal. Only the `raw_` functions write any bytes.
+//!
 //! This crate never decides what to print, and never talks to a node.
 //!
 //! # Example
@@ -19,6 +22,7 @@
 //! ```
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+use std::borrow::Cow;
 use std::io::{self, IsTerminal};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,6 +32,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::Signal;
 use wharfie_syntax::diagnostic::Color;
 
+pub mod printable;
 pub mod template;
 pub mod terminal;
 mod units;
@@ -44,7 +49,16 @@ pub fn has_lost_results() -> bool {
 
 /// Writes a result to standard output.
 pub fn result(text: impl AsRef<str>) {
-    write_result(text.as_ref().as_bytes());
+    write_result(for_stdout(text.as_ref()).as_bytes());
+}
+
+/// A program that reads a result needs the exact text.
+fn for_stdout(text: &str) -> Cow<'_, str> {
+    if stdout_is_terminal() {
+        printable::colored(text).into()
+    } else {
+        text.into()
+    }
 }
 
 /// Writes a line of a result to standard output.
@@ -54,7 +68,7 @@ pub fn line(text: impl AsRef<str>) {
 
 /// Writes a line of a stream: see [`raw_stdout`].
 pub fn stream_line(text: impl AsRef<str>) {
-    raw_stdout(format!("{}\n", text.as_ref()).as_bytes());
+    raw_stdout(format!("{}\n", for_stdout(text.as_ref())).as_bytes());
 }
 
 /// Prints a change that a dry run skips.
@@ -64,7 +78,7 @@ pub fn would(change: impl AsRef<str>) {
 
 /// Writes a line with a message to standard error.
 pub fn note(text: impl AsRef<str>) {
-    raw_stderr(format!("{}\n", text.as_ref()).as_bytes());
+    raw_stderr(format!("{}\n", printable::colored(text.as_ref())).as_bytes());
 }
 
 /// Writes part of a potentially endless stream, such as a container's output, to standard output.
@@ -164,7 +178,7 @@ impl Table {
     }
 
     pub fn row(&mut self, cells: Vec<String>) {
-        self.rows.push(cells);
+        (self.rows).push(cells.iter().map(|cell| printable::line(cell)).collect());
     }
 
     pub fn render(&self) -> String {

@@ -21,7 +21,7 @@ use gotmpl::{FuncMap, TemplateError};
 use serde_json::Value;
 use wharfie_model::go_template::{self, Mistake};
 
-use super::Table;
+use super::{Table, printable};
 
 /// Why a value of `--format` cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -279,10 +279,22 @@ fn table(template: &Template, titles: &Titles, rows: &[Value]) -> Result<String,
     let header: Vec<&str> = header.split('\t').collect();
     let mut table = Table::new(10, &header);
     for row in rows {
-        let line = template.line(row)?;
-        table.row(line.split('\t').map(str::to_owned).collect());
+        // The line breaks and colors of the template itself are kept.
+        let line = template.line(&printable_row(row))?;
+        (table.rows).push(line.split('\t').map(str::to_owned).collect());
     }
     Ok(table.render())
+}
+
+fn printable_row(value: &Value) -> Value {
+    match value {
+        Value::String(text) => printable::line(text).into(),
+        Value::Array(items) => items.iter().map(printable_row).collect(),
+        Value::Object(fields) => (fields.iter())
+            .map(|(name, field)| (printable::line(name), printable_row(field)))
+            .collect(),
+        Value::Null | Value::Bool(_) | Value::Number(_) => value.clone(),
+    }
 }
 
 #[cfg(test)]

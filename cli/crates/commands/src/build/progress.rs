@@ -67,7 +67,8 @@ impl BuildProgress {
             Mode::Plain(plain) => plain
                 .show(name, event, Instant::now())
                 .iter()
-                .for_each(output::note),
+                // Like logs, these lines have what a program has printed.
+                .for_each(|line| output::raw_stderr(format!("{line}\n").as_bytes())),
             Mode::RawJson(raw) => {
                 if let Some(status) = raw.status(name, event, jiff::Timestamp::now()) {
                     output::note(status.to_string());

@@ -109,7 +109,7 @@ impl StatsOptions {
                 }
             }
             if !self.no_stream && output::stdout_is_terminal() {
-                output::result(CLEAR_SCREEN);
+                output::raw_stdout(CLEAR_SCREEN.as_bytes());
             }
             let objects = || rows.iter().map(object).collect();
             let text = self.format.titled_text(&TITLES, objects, || table(&rows))?;

@@ -93,7 +93,7 @@ impl Args {
             parts.push(text(why, &join_all(lines).await, Timestamp::now()));
         }
         if self.format == ListFormat::Table {
-            output::result(join_parts(&parts));
+            output::result(output::printable::lines(&join_parts(&parts)));
             warn_about_cluster(client).await;
             warn_about_host(client).await;
         }

@@ -274,12 +274,12 @@ fn nodes(service: &ServicePlan) -> String {
 }
 
 fn changed(difference: &Difference) -> String {
-    let name = &difference.attribute;
+    let name = wharfie_output::printable::line(&difference.attribute);
     match (&difference.before, &difference.after) {
         (Some(before), Some(after)) => format!("{name}: {} → {}", cut(before), cut(after)),
         (None, Some(after)) => format!("{name}: + {}", cut(after)),
         (Some(before), None) => format!("{name}: - {}", cut(before)),
-        (None, None) => name.clone(),
+        (None, None) => name,
     }
 }
 

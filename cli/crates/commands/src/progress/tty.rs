@@ -153,10 +153,11 @@ impl Board {
         let columns = usize::from(columns).saturating_sub(1);
         // Mark, text and clock always fit; details are truncated first, the name last.
         let fixed = " ✔ ".chars().count() + 2 + entry.event.text.len() + 1 + clock.len();
-        let id = format!("{:<id_width$}", entry.event.id);
+        let id = format!("{:<id_width$}", output::printable::line(&entry.event.id));
         let id = output::ellipsis(&id, columns.saturating_sub(fixed).max(10));
         let details_width = columns.saturating_sub(fixed + id.chars().count() + 2);
         let details = entry.event.details.lines().next().unwrap_or_default();
+        let details = &output::printable::line(details);
         let details = if details_width < 4 || details.is_empty() {
             String::new()
         } else {

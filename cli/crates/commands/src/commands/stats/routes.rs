@@ -51,7 +51,7 @@ pub(super) async fn show(
             .map(|route| row(route, &before, started.elapsed()))
             .collect();
         if !options.no_stream && output::stdout_is_terminal() {
-            output::result(CLEAR_SCREEN);
+            output::raw_stdout(CLEAR_SCREEN.as_bytes());
         }
         for node in &now.silent_nodes {
             output::note(format!(
