@@ -7,6 +7,7 @@
 //! Nothing is written. Deploying the same definition to the same state does what the plan says,
 //! unless a container fails. [`Plan::base`] shows whether the stack has changed since.
 
+mod credentials;
 mod data_warnings;
 pub mod difference;
 mod failures;

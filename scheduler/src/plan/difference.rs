@@ -2,6 +2,7 @@
 //!
 //! Lists are compared as sets of their elements: an added port is one difference, not a shift of all others.
 //! Every serialized field is compared, so a new field is reported under its own name by default.
+//! Values that look like credentials are not shown, since plans end up in the logs of CI jobs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,6 +14,8 @@ use wharfie_model::container::{
 use wharfie_model::http_route::HttpRoute;
 use wharfie_model::image::ImagePin;
 use wharfie_model::service::{ServiceMode, ServiceSpec};
+
+use super::credentials::Credentials;
 
 /// One attribute, or one element of a list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,7 +39,11 @@ struct Field {
 
 /// Returns the differences between two definitions of a service, sorted by attribute.
 pub fn differences(before: &ServiceSpec, after: &ServiceSpec) -> Vec<Difference> {
-    let (before, after) = (fields(before), fields(after));
+    let (mut before, mut after) = (fields(before), fields(after));
+    let mut credentials = Credentials::default();
+    for field in before.values_mut().chain(after.values_mut()) {
+        credentials.hide(&mut field.shown);
+    }
     let names: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
     let absent = Field::default();
     let mut differences = Vec::new();
@@ -175,7 +182,7 @@ fn fields(spec: &ServiceSpec) -> BTreeMap<String, Field> {
                 add(&format!("deploy.{field}"), value, None)
             }
             "policy" => add("x-wharfie", value, None),
-            "content_digest" => add("content of secrets and configs", value, None),
+            "content_digest" => add("content of secrets and configs", value, Some(Value::Null)),
             "routes" => {
                 let routes = spec.routes.iter().map(HttpRoute::to_string);
                 let routes = routes.map(Value::String).collect();

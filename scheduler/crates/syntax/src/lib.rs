@@ -29,6 +29,7 @@
 //! ```
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+pub mod credential;
 pub mod diagnostic;
 pub mod human;
 pub mod path;

@@ -2,18 +2,7 @@
 //! values.
 
 use serde_json::Value;
-
-/// Substrings of variable names that usually hold credentials.
-const SENSITIVE_WORDS: [&str; 8] = [
-    "PASSWORD",
-    "PASSWD",
-    "SECRET",
-    "TOKEN",
-    "CREDENTIAL",
-    "APIKEY",
-    "ACCESSKEY",
-    "PRIVATEKEY",
-];
+use wharfie_syntax::credential::is_credential_name;
 
 /// The prefix, minimum length and kind of well-known tokens.
 const TOKEN_FORMATS: [(&str, usize, &str); 6] = [
@@ -36,11 +25,7 @@ pub(super) fn declarations(written: &Value) -> Vec<String> {
             ));
         }
         for (key, value) in variables(&service["environment"]) {
-            let letters = key.to_uppercase().replace(['_', '-', '.'], "");
-            // `DB_PASSWORD_FILE` holds a path.
-            let is_sensitive = SENSITIVE_WORDS.iter().any(|word| letters.contains(word))
-                && !letters.ends_with("FILE");
-            if is_sensitive && has_literal(&value) {
+            if is_credential_name(key) && has_literal(&value) {
                 findings.push(format!("service {name}: the value of {key}"));
             }
         }
