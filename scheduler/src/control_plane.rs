@@ -1014,10 +1014,12 @@ fn dispatch(draft: &mut Draft<'_>, command: Command) -> Result<Reply, CommandErr
                 scope,
                 created_at: draft.now,
                 expires_at: lifetime.map(|lifetime| draft.now.plus(lifetime)),
+                logouts: 0,
             };
             ui_access::create_token(draft, name, token, session_key)
         }
         Command::SetUnlockKey { key } => cluster::set_unlock_key(draft, key),
+        Command::EndUiSessions { name } => Ok(ui_access::end_sessions(draft, &name)),
         Command::RemoveUiToken { name } => ui_access::remove_token(draft, name),
         Command::SetCertificate { certificate } => {
             draft.push(Change::SetCertificate(Arc::new(*certificate)));

@@ -116,6 +116,19 @@ fn a_browser_needs_a_token_and_can_do_what_the_web_ui_offers() {
     );
     assert!(stream.stdout.contains(r#""is_complete":true"#), "{stream}");
 
+    // Logging out also ends a copy of the session.
+    let cookies = fs::read(host.path("cookies")).unwrap();
+    check(
+        &host,
+        "/ui/session",
+        &format!("{page_token} -X DELETE"),
+        204,
+    );
+    fs::write(host.path("cookies"), cookies).unwrap();
+    check(&host, deployments, &page_token, 401);
+    check(&host, "/ui/ticket", &format!("{page_token} -X POST"), 401);
+    let page_token = log_in(&host, token.trim());
+
     // Removing the token ends the session, here and on every manager, along with the page's open
     // streams.
     let jar = host.path("cookies").display().to_string();

@@ -376,6 +376,10 @@ pub enum Command {
         /// Key that signs sessions from now on, unless a key already exists.
         session_key: Secret,
     },
+    /// A logout: ends the sessions that were started with the token.
+    EndUiSessions {
+        name: String,
+    },
     /// `token rm`: also ends the sessions that were started with the token.
     RemoveUiToken {
         name: String,

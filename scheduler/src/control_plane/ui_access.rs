@@ -32,6 +32,12 @@ pub(super) fn create_token(
     Ok(Reply::Done)
 }
 
+pub(super) fn end_sessions(draft: &mut Draft<'_>, name: &str) -> Reply {
+    let access = draft.state().ui_access.without_sessions_of(name);
+    draft.push(Change::SetUiAccess(Arc::new(access)));
+    Reply::Done
+}
+
 pub(super) fn remove_token(draft: &mut Draft<'_>, name: String) -> Result<Reply, CommandError> {
     let mut access = (*draft.state().ui_access).clone();
     if access.tokens.remove(&name).is_none() {

@@ -25,6 +25,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use http::{HeaderMap, HeaderValue, Response, header};
+use scheduler::control_plane::Command;
 use scheduler::state::State;
 use tokio::net::{TcpListener, UnixStream};
 use tokio::time::sleep;
@@ -193,7 +194,7 @@ pub(super) async fn serve_readers(
 /// Returns the configuration for a gateway to the API socket that accepts the cluster's tokens but
 /// no browsers.
 fn gateway_config(context: &Context, socket: PathBuf) -> GatewayConfig {
-    let states = context.watch();
+    let (states, manager) = (context.watch(), context.manager.clone());
     GatewayConfig {
         port: 0,
         hosts: Vec::new(),
@@ -202,6 +203,14 @@ fn gateway_config(context: &Context, socket: PathBuf) -> GatewayConfig {
         recorder: Some(context.audit.recorder().clone()),
         stack_token: Box::new(|_| None),
         access: Box::new(move || Arc::new(states.borrow().ui_access.of_users(wall_time()))),
+        end_sessions: Box::new(move |name| {
+            let manager = manager.clone();
+            let end = async move {
+                manager.command(Command::EndUiSessions { name }).await?;
+                Ok(())
+            };
+            end.boxed()
+        }),
         connect: Box::new(move || {
             let socket = socket.clone();
             let connect = async move {

@@ -34,6 +34,9 @@ pub struct UiToken {
     pub created_at: Timestamp,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<Timestamp>,
+    /// How often the user has logged out. Sessions are signed with this number, so each logout ends all of them.
+    #[serde(default)]
+    pub logouts: u64,
 }
 
 impl UiAccess {
@@ -42,6 +45,16 @@ impl UiAccess {
     pub fn of_users(&self, now: Timestamp) -> Self {
         let mut access = self.clone();
         (access.tokens).retain(|_, token| token.scope.is_none() && !token.has_expired(now));
+        access
+    }
+
+    /// Returns the access after a user has logged out.
+    #[must_use]
+    pub fn without_sessions_of(&self, user: &str) -> Self {
+        let mut access = self.clone();
+        if let Some(token) = access.tokens.get_mut(user) {
+            token.logouts += 1;
+        }
         access
     }
 }

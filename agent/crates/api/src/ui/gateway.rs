@@ -29,7 +29,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, UnixListener};
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::{Mutex, Semaphore, watch};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
@@ -101,6 +101,10 @@ pub(super) enum TokenUse {
 /// Returns the name of a token that has a scope, even if it has expired.
 pub(super) type StackTokens = Box<dyn Fn(&str) -> Option<String> + Send + Sync>;
 
+/// Ends all sessions of a user, on all managers.
+pub(super) type EndSessions =
+    Box<dyn Fn(String) -> BoxFuture<'static, Result<(), EngineError>> + Send + Sync>;
+
 /// The name of the token for a stack that a request has presented, in its extensions.
 #[derive(Clone)]
 struct StackToken(String);
@@ -117,6 +121,7 @@ pub(super) struct GatewayConfig {
     pub(super) stack_token: StackTokens,
     /// Returns the current tokens of users.
     pub(super) access: Box<dyn Fn() -> Arc<UiAccess> + Send + Sync>,
+    pub(super) end_sessions: EndSessions,
     pub(super) connect: Connect,
 }
 
@@ -151,11 +156,13 @@ impl Gateway {
             scope: None,
             created_at: wall_time(),
             expires_at: None,
+            logouts: 0,
         };
         let access = Arc::new(UiAccess {
             session_key: new_secret(),
             tokens: [("browser".to_owned(), row)].into(),
         });
+        let (access_tx, access_rx) = watch::channel(access);
         let gateway = Self::new(GatewayConfig {
             port,
             hosts: Vec::new(),
@@ -163,7 +170,11 @@ impl Gateway {
             token_use: TokenUse::Once,
             recorder: None,
             stack_token: Box::new(|_| None),
-            access: Box::new(move || access.clone()),
+            access: Box::new(move || access_rx.borrow().clone()),
+            end_sessions: Box::new(move |user| {
+                access_tx.send_modify(|it| *it = Arc::new(it.without_sessions_of(&user)));
+                std::future::ready(Ok(())).boxed()
+            }),
             connect,
         });
         (gateway, token)
@@ -295,7 +306,7 @@ impl Gateway {
         match (parts.method.as_str(), path) {
             ("GET", "/" | "/ui/") => redirect("/ui"),
             ("POST", SESSION_PATH) => self.log_in(client, read(body).await?).await,
-            ("DELETE", SESSION_PATH) => self.log_out(),
+            ("DELETE", SESSION_PATH) => self.log_out(client, &parts.headers).await,
             ("POST", TICKET_PATH) => self.ticket(&self.user_of(&parts.headers)?),
             // A webhook. Its handler verifies the signature.
             ("POST", _) if access == SessionAccess::Public => {
@@ -437,7 +448,14 @@ impl Gateway {
         Ok(response)
     }
 
-    fn log_out(&self) -> ApiResult {
+    /// A copy of the session may have obtained other sessions, so all sessions of the user end.
+    async fn log_out(&self, client: IpAddr, headers: &HeaderMap) -> ApiResult {
+        // Otherwise the session has ended already.
+        if let Ok(user) = self.user_of(headers) {
+            let caller = Caller::of_gateway(Some(&user), &self.origin(client));
+            (self.config.end_sessions)(user).await?;
+            self.record(Attempt::new(caller.name, caller.origin, "ui.logout").answered(204));
+        }
         let mut response = response::empty(StatusCode::NO_CONTENT)?;
         self.set_cookie(&mut response, "; Max-Age=0")?;
         Ok(response)

@@ -8,8 +8,8 @@
 //!
 //! Browsers send a cookie to every port of a host and to no other host, while scripts keep the page
 //! token for this port. Neither half is useful on its own. Nothing is stored here: the session
-//! string names its user and its expiry, and its signature depends on the user's token, so the
-//! session ends with the token.
+//! string names its user and its expiry, and its signature depends on the user's token and on the
+//! number of its logouts. The session therefore ends with the token, and with the next logout.
 
 use std::fmt::Write as _;
 
@@ -84,9 +84,10 @@ fn signed_text(access: &UiAccess, kind: PassKind, user: &str, expires: u64) -> O
     let mut text = String::new();
     let _ = write!(
         text,
-        "{}\n{expires}\n{user}\n{}",
+        "{}\n{expires}\n{user}\n{}\n{}",
         kind.as_str(),
-        token.digest
+        token.digest,
+        token.logouts
     );
     Some(text)
 }
@@ -111,6 +112,7 @@ mod tests {
                 scope: None,
                 created_at: Timestamp::EPOCH,
                 expires_at: None,
+                logouts: 0,
             };
             ((*name).to_owned(), token)
         };
@@ -131,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_ends_on_expiry_or_token_removal() {
+    fn a_session_ends_on_expiry_logout_or_token_removal() {
         let access_now = access(&[("b.ob", "two")]);
         let session = sign(&access_now, PassKind::Session, "b.ob", 100).unwrap();
         let user = |access: &UiAccess, kind, pass: &str, now| {
@@ -141,6 +143,10 @@ mod tests {
         assert_eq!(of_session(&access_now, 99).as_deref(), Some("b.ob"));
         assert_eq!(of_session(&access_now, 100), None);
         assert_eq!(of_session(&access(&[]), 99), None);
+        assert_eq!(
+            of_session(&access_now.without_sessions_of("b.ob"), 99),
+            None
+        );
         assert_eq!(of_session(&access(&[("b.ob", "new")]), 99), None);
         assert_eq!(user(&access_now, PassKind::Ticket, &session, 99), None);
         let longer = session.replacen("100.", "900.", 1);

@@ -75,6 +75,6 @@ export async function logIn(token) {
 }
 
 export async function logOut() {
-  localStorage.removeItem(PAGE_TOKEN);
   await request("/ui/session", { method: "DELETE" });
+  localStorage.removeItem(PAGE_TOKEN);
 }
