@@ -57,11 +57,16 @@ impl PendingEntry {
             }
             body = BodyCopy::of(request.body_mut());
         }
+        // These take their options in the body. A parameter that they ignore must not appear to have had an effect.
+        let params = match endpoint {
+            Some(Endpoint::Stack(_)) => Params::default(),
+            _ => Params::of(request.uri()),
+        };
         Some(Self {
             recorder: context.audit.recorder().clone(),
             attempt,
             is_audited,
-            params: Params::of(request.uri()),
+            params,
             body,
         })
     }

@@ -134,6 +134,11 @@ impl RollingLog {
         Ok(())
     }
 
+    /// Returns the time at which the oldest file was started, in Unix seconds. It changes when old lines are deleted.
+    pub fn start(&self) -> Option<u64> {
+        self.files().first().copied()
+    }
+
     fn has_room(&self, start: u64, len: u64, now: Timestamp) -> bool {
         let age = unix_seconds(now).saturating_sub(start);
         len < self.limits.file_bytes && age < self.limits.file_duration.as_secs()

@@ -2,7 +2,7 @@
 //!
 //! Only the end of each stream is kept in memory. Streams are read backward, because most readers want the latest entries.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use std::{fs, io};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::warn;
-use wharfie_api_types::x::audit::AuditEntry;
+use wharfie_api_types::x::audit::{Attempt, AuditEntry};
 use wharfie_model::id::NodeId;
 use wharfie_model::time::Timestamp;
 use wharfie_sys::clock::wall_time;
@@ -23,6 +23,8 @@ use super::stream::{self, Positions, StreamId};
 
 /// The number of nodes outside the cluster whose entries are kept.
 const MAX_FORMER_NODES: usize = 32;
+/// A worker serves no tokens, but it chooses the users in its entries.
+const MAX_SHARES_OF_WORKER: usize = 8;
 /// A file's size is checked between two writes.
 const ENTRIES_PER_WRITE: usize = 64;
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
@@ -51,7 +53,7 @@ impl AuditLog {
         };
         let directories = if_exists::entries_or_warn(root).into_iter();
         let nodes = directories.filter_map(|directory| stream::node_of(&directory.path()));
-        for stream in nodes.flat_map(|node| StreamId::all_of(&node)) {
+        for stream in nodes.flat_map(|node| StreamId::stored(root, &node)) {
             let found = log.scan(&stream, u64::MAX, |last| {
                 (log.ends_tx).send_modify(|ends| ends.advance(&stream, last.sequence));
                 ControlFlow::Break(())
@@ -182,6 +184,20 @@ impl AuditLog {
         self.append(entries)
     }
 
+    /// Leaves out the entries with which a worker would open too many streams.
+    pub(super) fn limit_shares(&self, worker: &NodeId, entries: &mut Vec<AuditEntry>) {
+        let ends = self.ends_tx.borrow();
+        let known = ends.iter().map(|(stream, _)| stream);
+        let known = known.filter(|it| it.node == *worker && it.is_of_one_user());
+        let mut shares = BTreeSet::from_iter(known.cloned());
+        entries.retain(|entry| {
+            let stream = StreamId::of(entry);
+            !stream.is_of_one_user()
+                || shares.contains(&stream)
+                || shares.len() < MAX_SHARES_OF_WORKER && shares.insert(stream)
+        });
+    }
+
     /// Deletes the entries of the nodes that left the cluster longest ago, if there are too many. Blocks.
     pub(super) fn prune(&self, is_member: impl Fn(&NodeId) -> bool) -> io::Result<()> {
         let _writer = self.unwritten.lock();
@@ -204,8 +220,7 @@ impl AuditLog {
     fn write_recorded(&self) -> io::Result<()> {
         let mut unwritten = self.unwritten.lock();
         self.append(&unwritten)?;
-        let own_ends = StreamId::all_of(&self.node).map(|it| self.ends_tx.borrow().of(&it));
-        let mut sequence = own_ends.into_iter().max().unwrap_or(0);
+        let mut sequence = self.own_end();
         let entries = self.recorder.take().into_iter().map(|(time, attempt)| {
             sequence = Self::sequence_at(time).max(sequence.saturating_add(1));
             AuditEntry {
@@ -222,6 +237,12 @@ impl AuditLog {
         Ok(())
     }
 
+    fn own_end(&self) -> u64 {
+        let ends = self.ends_tx.borrow();
+        let own = ends.iter().filter(|(stream, _)| stream.node == self.node);
+        own.map(|(_, end)| end).max().unwrap_or(0)
+    }
+
     /// Appends each entry that is beyond the end of its stream. The caller holds the writers' lock.
     fn append(&self, entries: &[AuditEntry]) -> io::Result<()> {
         let mut by_stream = BTreeMap::<StreamId, Vec<&AuditEntry>>::new();
@@ -235,6 +256,7 @@ impl AuditLog {
         }
         for (stream, entries) in &by_stream {
             let mut files = stream.files(&self.root);
+            let start = files.start();
             for chunk in entries.chunks(ENTRIES_PER_WRITE) {
                 let mut end = 0;
                 for entry in chunk {
@@ -244,9 +266,27 @@ impl AuditLog {
                 files.flush(wall_time())?;
                 self.ends_tx.send_modify(|ends| ends.advance(stream, end));
             }
+            let has_dropped = start.is_some() && files.start() != start;
+            if let Some(last) = entries
+                .last()
+                .filter(|_| has_dropped && stream.node == self.node)
+            {
+                self.recorder
+                    .record_notice(dropped_notice(stream, &last.attempt));
+            }
         }
         Ok(())
     }
+}
+
+/// Returns an entry that says that a stream has lost its oldest entries. It goes into the same stream as `last`.
+fn dropped_notice(stream: &StreamId, last: &Attempt) -> Attempt {
+    let user = if stream.is_of_one_user() {
+        &last.user
+    } else {
+        "wharfie"
+    };
+    Attempt::new(user, "agent", "audit.dropped").ended(last.result)
 }
 
 #[cfg(test)]

@@ -56,6 +56,12 @@ impl Recorder {
         self.0.changed.notify_one();
     }
 
+    /// Records something about the log itself, which is never throttled.
+    pub(super) fn record_notice(&self, notice: Attempt) {
+        self.0.queue.lock().push(notice);
+        self.0.changed.notify_one();
+    }
+
     /// Returns when there may be something to take.
     pub(super) async fn changed(&self) {
         let due_at = self.0.queue.lock().throttle.summaries_due_at();

@@ -164,6 +164,9 @@ async fn receive(
         ends.retain(|node| caller.role == CallerRole::Manager || *node == caller.node);
         return answer(&ends);
     }
+    if caller.role != CallerRole::Manager {
+        log.limit_shares(&caller.node, &mut entries);
+    }
     let stored = tasks::blocking::<_, io::Error>(move || {
         log.merge(&entries)?;
         // A manager that has just joined does not know the members yet.

@@ -1,14 +1,17 @@
 //! The log consists of streams: the entries of one node with one kind of result, in the order of their sequence numbers.
 //!
 //! Each stream has its own size limit. So refusals never displace changes, and one node never displaces another's entries.
+//! A user without access to a socket, such as a token, has its own streams, and can displace only its own entries.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use wharfie_api_types::x::audit::{AuditEntry, AuditResult};
+use wharfie_api_types::x::audit::{ANONYMOUS, AuditEntry, AuditResult};
 use wharfie_model::id::NodeId;
+use wharfie_model::sha256::Sha256;
+use wharfie_sys::if_exists;
 use wharfie_sys::rolling_log::{LogLimits, RollingLog};
 
 /// Readers load a whole file, even for its last line.
@@ -18,6 +21,9 @@ const FILE_BYTES: u64 = 256 << 10;
 pub struct StreamId {
     pub(super) node: NodeId,
     kind: Kind,
+    /// A digest of the user, if the stream is only for that user.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    share: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -26,6 +32,18 @@ enum Kind {
     Accepted,
     Failed,
     Refused,
+}
+
+impl Kind {
+    const ALL: [Self; 3] = [Self::Accepted, Self::Failed, Self::Refused];
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Accepted => "accepted",
+            Self::Failed => "failed",
+            Self::Refused => "refused",
+        }
+    }
 }
 
 impl StreamId {
@@ -38,22 +56,42 @@ impl StreamId {
             AuditResult::Refused => Kind::Refused,
         };
         let node = entry.node_id.clone();
-        Self { node, kind }
+        // Anybody can be refused, so refusals are throttled instead.
+        let has_share = kind != Kind::Refused && is_limited(&entry.attempt.user);
+        let share = has_share.then(|| share_of(&entry.attempt.user));
+        Self { node, kind, share }
     }
 
-    pub(super) fn all_of(node: &NodeId) -> [Self; 3] {
-        [Kind::Accepted, Kind::Failed, Kind::Refused].map(|kind| Self {
-            node: node.clone(),
-            kind,
-        })
+    /// Returns the streams of a node that have a directory.
+    pub(super) fn stored(root: &Path, node: &NodeId) -> Vec<Self> {
+        let parse = |name: &str| {
+            let (kind, share) = match name.split_once('-') {
+                Some((kind, share)) => (kind, Some(share.parse().ok()?)),
+                None => (name, None),
+            };
+            let kind = Kind::ALL.into_iter().find(|it| it.name() == kind)?;
+            let node = node.clone();
+            Some(Self { node, kind, share })
+        };
+        let directories = if_exists::entries_or_warn(directory_of(root, node)).into_iter();
+        directories
+            .filter_map(|it| parse(it.file_name().to_str()?))
+            .collect()
+    }
+
+    pub(super) fn is_of_one_user(&self) -> bool {
+        self.share.is_some()
     }
 
     /// Returns the stream's files. They are opened for each use, since a manager may have thousands of streams.
     pub(super) fn files(&self, root: &Path) -> RollingLog {
-        let (name, files) = match self.kind {
-            Kind::Accepted => ("accepted", 32),
-            Kind::Failed => ("failed", 8),
-            Kind::Refused => ("refused", 8),
+        let kind = self.kind.name();
+        let name = self
+            .share
+            .map_or_else(|| kind.to_owned(), |share| format!("{kind}-{share}"));
+        let files = match (self.kind, self.share) {
+            (Kind::Accepted, None) => 32,
+            _ => 8,
         };
         let limits = LogLimits {
             files,
@@ -62,6 +100,17 @@ impl StreamId {
         };
         RollingLog::new(directory_of(root, &self.node).join(name), limits)
     }
+}
+
+/// Returns whether this is anything but an account on the host or a client certificate, which are equivalent to root.
+fn is_limited(user: &str) -> bool {
+    let kinds = ["token ", "source ", "node ", "registry "];
+    user == ANONYMOUS || user.ends_with(" token") || kinds.iter().any(|kind| user.starts_with(kind))
+}
+
+fn share_of(user: &str) -> u64 {
+    let [a, b, c, d, e, f, g, h, ..] = Sha256::digest(user);
+    u64::from_be_bytes([a, b, c, d, e, f, g, h])
 }
 
 /// Returns the directory with a node's streams. The ID comes from another node, so it is encoded.

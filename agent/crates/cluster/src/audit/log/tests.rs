@@ -87,3 +87,43 @@ async fn only_the_latest_former_nodes_are_kept() {
     assert_eq!(targets(&log).await[..2], ["01", "04"]);
     assert_eq!(targets(&open(directory.path())).await.len(), 33);
 }
+
+#[tokio::test]
+async fn a_token_displaces_only_its_own_entries_and_the_log_says_so() {
+    let directory = tempfile::tempdir().unwrap();
+    let log = open(directory.path());
+    let by = |user: &str, status| Attempt::new(user, "web", "stack.deploy").answered(status);
+    for user in ["root", "token other"] {
+        log.recorder().record(by(user, 200).on(user));
+    }
+    for _ in 0..4 {
+        let large = (0..12).fold(by("token ci", 200), |it, key| {
+            it.with(&key.to_string(), "x".repeat(256))
+        });
+        (0..800).for_each(|_| log.recorder().record(large.clone()));
+        log.flush().await.unwrap();
+    }
+    log.flush().await.unwrap();
+
+    let log = open(directory.path());
+    let targets = targets(&log).await;
+    assert!(targets.contains(&"root".to_owned()) && targets.contains(&"token other".to_owned()));
+    assert!(targets.len() < 1000, "{}", targets.len());
+    let flooded = StreamId::of(&entry("own", 0, by("token ci", 200)));
+    let last = log
+        .read(&flooded, 0, u64::MAX)
+        .await
+        .unwrap()
+        .pop()
+        .unwrap();
+    assert_eq!(last.attempt.action, "audit.dropped");
+}
+
+#[test]
+fn a_worker_cannot_open_any_number_of_streams() {
+    let directory = tempfile::tempdir().unwrap();
+    let by = |n: u64| entry("worker", n, Attempt::new(format!("token {n}"), "web", "a"));
+    let mut entries = Vec::from_iter((1..100).map(by));
+    open(directory.path()).limit_shares(&NodeId::new("worker"), &mut entries);
+    assert_eq!(entries.len(), MAX_SHARES_OF_WORKER);
+}
