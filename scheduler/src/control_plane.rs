@@ -72,6 +72,7 @@ use crate::raft::{
     SnapshotMeta, Write, codec,
 };
 use crate::reconcile::{self, ReconcileCache, reconcile};
+use crate::scope::sharing;
 use crate::state::draft::IdGenerator;
 use crate::state::load::LoadHistory;
 use crate::state::{Batch, Change, Draft, RequestId, State};
@@ -801,6 +802,8 @@ pub(crate) fn execute(draft: &mut Draft<'_>, command: Command) -> Result<Reply, 
     let abandoned = fencing::abandoned_replicas(draft.state());
     let reply = dispatch(draft, command)?;
     fencing::check_still_replicas(draft.state(), &abandoned)?;
+    let changes = draft.changes().get(first..).unwrap_or_default();
+    sharing::check_authors(&before, draft.state(), changes)?;
     Ok(reply)
 }
 

@@ -7,6 +7,8 @@
 //! The leader runs both checks in the decision that executes the command, so nothing can change in between. The
 //! second check sees definitions that were never sent: those that a rollback or a takeover brings back.
 //!
+//! A service also has the access of those that it shares something with: see [`sharing`].
+//!
 //! The rule is a list of what is allowed. Every spec is destructured without `..`, so a new attribute does not compile
 //! until someone has decided on it. A field that is bound to `_` affects only the stack's own containers. Nothing here
 //! relies on the Compose loader, because a client can send any JSON.
@@ -19,6 +21,7 @@ mod resources;
 mod review;
 mod routes;
 mod service;
+pub mod sharing;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -26,14 +29,16 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use wharfie_model::container::{Resources, Ulimit};
-use wharfie_model::dependency::shared_with;
 use wharfie_model::scope::{Grant, StackScope};
-use wharfie_model::service::{Service, ServiceSpec};
+use wharfie_model::service::Service;
 use wharfie_model::stack::Stack;
 
 pub use self::mounts::COPY_ROOT;
 use self::review::Review;
 use crate::state::{Change, State};
+
+/// Some decisions compare each service of a stack with each other one.
+const MAX_SERVICES: usize = 500;
 
 /// Everything in a request that is outside its scope.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,13 +69,20 @@ pub fn check_stack(state: &State, scope: &StackScope, stack: &Stack) -> Result<(
         volumes,
         secrets,
         configs,
-        // Only shown, and compared as text.
+        // Only compared as text, and shown without control characters.
         working_dir: _,
         config_files: _,
     } = stack;
     let mut review = Review::new(state, scope, stack);
     if *name != scope.stack {
         review.about("stack", name).forbid("another stack");
+        return review.finish();
+    }
+    let deployed = BTreeSet::from_iter(state.stack_services(name).map(|it| &it.spec.name));
+    let added = services.keys().filter(|it| !deployed.contains(it)).count();
+    if added > 0 && deployed.len() + added > MAX_SERVICES {
+        let what = format!("more than {MAX_SERVICES} services");
+        review.about("stack", name).forbid(what);
         return review.finish();
     }
     for (key, spec) in services {
@@ -92,6 +104,14 @@ pub fn check_stack(state: &State, scope: &StackScope, stack: &Stack) -> Result<(
         resources::content(&mut review, review::Kind::Config, spec);
     }
     review.finish()
+}
+
+/// Records the scope as the author of a stack's services, whatever the client has sent.
+pub fn set_author(scope: &StackScope, stack: &mut Stack) {
+    let author = Arc::new(scope.clone());
+    for spec in stack.services.values_mut() {
+        spec.author = Some(author.clone());
+    }
 }
 
 /// Checks the limits of a build's steps, like a container's limits.
@@ -142,28 +162,9 @@ pub(crate) fn check_outcome(
     };
     for changed in after.stack_services(&scope.stack).filter(is_changed) {
         service::review(&mut review, &changed.spec);
-        for spec in joined_specs(after, &scope.stack, &changed.spec) {
-            service::review(&mut review, spec);
-        }
     }
+    sharing::review_changes(&mut review, before);
     review.finish()
-}
-
-/// Returns every version of the services whose namespaces or volumes a service reaches. Joining an administrator's
-/// container would give it that container's access.
-fn joined_specs<'a>(state: &'a State, stack: &str, spec: &'a ServiceSpec) -> Vec<&'a ServiceSpec> {
-    let (mut found, mut seen, mut open) = (Vec::new(), BTreeSet::new(), vec![spec]);
-    while let Some(spec) = open.pop() {
-        let names = shared_with(spec).into_iter().map(|(_, name)| name);
-        let new = names.filter(|name| seen.insert(*name));
-        for service in new.filter_map(|name| state.service_named(stack, name)) {
-            for version in service.versions.values().chain([&service.spec]) {
-                found.push(version.as_ref());
-                open.push(version.as_ref());
-            }
-        }
-    }
-    found
 }
 
 impl Refusal {

@@ -42,6 +42,7 @@ use crate::reconcile::allocate::virtual_ip;
 use crate::reconcile::data::host_paths::bind_mounts;
 use crate::reconcile::data::{loss, survey};
 use crate::reconcile::{canary, place, rollout, slot};
+use crate::scope::sharing;
 use crate::state::{Change, Draft, State};
 
 pub(super) fn deploy(
@@ -591,6 +592,15 @@ fn set_service(
     let replace = must_replace(draft.state(), &base, &spec, options);
     if replace {
         autoscale::wake(&mut spec);
+    }
+    // The author is whoever last decided what runs in the containers. An administrator takes them over only by replacing
+    // them, and a scope always brings its own grants up to date.
+    let keeps_author = match spec.author {
+        Some(_) => base.spec.author.is_none() && sharing::runs_the_same(&base.spec, &spec),
+        None => true,
+    };
+    if keeps_author && !must_recreate(draft.state(), &base, &spec, options) {
+        spec.author.clone_from(&base.spec.author);
     }
     let stays_unfinished =
         options.recreate == Recreate::Never || old.rollout.phase == RolloutPhase::Canary;

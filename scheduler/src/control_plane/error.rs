@@ -15,6 +15,7 @@ use wharfie_model::quantity::plural;
 use crate::reconcile::data::survey::HostPathError;
 use crate::reconcile::disruption::BudgetError;
 use crate::scope::Refusal;
+use crate::scope::sharing::Exposure;
 
 /// Reason why a node cannot be removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -222,6 +223,8 @@ pub enum CommandError {
     PlanOutdated { stack: String },
     #[error(transparent)]
     OutOfScope(#[from] Refusal),
+    #[error(transparent)]
+    SharedWithScope(#[from] Exposure),
     #[error("the name `{name}` also fits stack `{owner}`, which has created it")]
     AmbiguousName { name: String, owner: String },
     #[error("no rollout of stack `{stack}` {state}")]
@@ -496,6 +499,18 @@ impl CommandError {
                 "Restore its `driver_opts`, or give it another name. `wharfie up --yes` recreates the volume, which deletes its data.".into(),
             ),
             Self::OutOfScope(refusal) => Some(refusal.hint()),
+            Self::SharedWithScope(exposure) => Some(exposure.hint()),
+            Self::StackTooLarge { largest, .. } => Some(format!(
+                "Give service `{largest}` fewer replicas or templates, or move large values to a config."
+            )),
+            Self::TooManyBytes { .. } => {
+                Some("Move large data to an image or a volume, or split the stack.".into())
+            }
+            Self::TemplateOverBudget { .. } => {
+                Some("Simplify the template, or generate the text in the container.".into())
+            }
+            Self::StackExcluded { .. } => Some("Restart the managers without that option.".into()),
+            Self::Panicked => Some("This is a bug. Report it with the log of the leader.".into()),
             Self::AmbiguousName { .. } => {
                 Some("Give it another `name`, or share it with `external: true`.".into())
             }

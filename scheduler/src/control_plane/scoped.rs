@@ -12,7 +12,7 @@ use crate::state::Draft;
 pub(super) fn execute(
     draft: &mut Draft<'_>,
     scope: &StackScope,
-    command: Command,
+    mut command: Command,
 ) -> Result<Reply, CommandError> {
     match &command {
         _ if scope.check().is_err() => return Err(Refusal::of(scope, "this name", None).into()),
@@ -24,6 +24,9 @@ pub(super) fn execute(
         | Command::AbortRollout { stack, .. }
             if *stack == scope.stack => {}
         _ => return Err(Refusal::of(scope, "this command", None).into()),
+    }
+    if let Command::Deploy { stack, .. } = &mut command {
+        scope::set_author(scope, stack);
     }
     let (before, first) = (draft.state().clone(), draft.len());
     let reply = dispatch(draft, command)?;

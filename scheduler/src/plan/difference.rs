@@ -170,7 +170,8 @@ fn fields(spec: &ServiceSpec) -> BTreeMap<String, Field> {
     }
     for (field, value) in object(spec) {
         match field.as_str() {
-            "container" => {}
+            // The author changes only together with the containers.
+            "container" | "author" => {}
             "mode" => match spec.mode {
                 ServiceMode::Replicated { replicas } => {
                     add("deploy.replicas", replicas.into(), None)

@@ -104,7 +104,7 @@ pub(super) fn review(review: &mut Review<'_>, container: &ContainerSpec) {
     }
     ports.iter().for_each(|it| port(review, it));
     (mounts.iter()).for_each(|it| mounts::mount(review, container, it));
-    (bind_copies.values()).for_each(|it| mounts::copy(review, it));
+    (bind_copies.iter()).for_each(|(path, it)| mounts::copy(review, container, path, it));
     (volumes_from.iter()).for_each(|it| mounts::volumes_from(review, it));
     (secrets.iter()).for_each(|it| mounts::file(review, Kind::Secret, it));
     (configs.iter()).for_each(|it| mounts::file(review, Kind::Config, it));
@@ -160,7 +160,7 @@ fn network_mode(review: &mut Review<'_>, mode: &NetworkMode) {
     match mode {
         NetworkMode::Attached(all) => all.iter().for_each(|it| attachment(review, it)),
         NetworkMode::Host => review.require("`network_mode: host`", GrantKind::HostNetwork.alone()),
-        // `check_outcome` reviews that service.
+        // `sharing` reviews that service.
         NetworkMode::None | NetworkMode::Service(_) => {}
         NetworkMode::Container(name) => review.forbid(format!("the network of container `{name}`")),
     }
@@ -319,7 +319,7 @@ fn namespace(review: &mut Review<'_>, attribute: &str, mode: &NamespaceMode, kin
     match mode {
         NamespaceMode::Private | NamespaceMode::Shareable => {}
         NamespaceMode::Host => review.require(format!("`{attribute}: host`"), kind.alone()),
-        // `check_outcome` reviews that service.
+        // `sharing` reviews that service.
         NamespaceMode::Service(_) if matches!(kind, GrantKind::HostIpc | GrantKind::HostPid) => {}
         NamespaceMode::Service(name) | NamespaceMode::Container(name) => {
             review.forbid(format!("the `{attribute}` namespace of `{name}`"));

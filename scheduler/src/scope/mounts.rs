@@ -77,7 +77,21 @@ pub(super) fn mount(review: &mut Review<'_>, container: &ContainerSpec, mount: &
     }
 }
 
-pub(super) fn copy(review: &mut Review<'_>, copy: &BindCopy) {
+/// A node compares a copy with its own files at that path, and reports the result.
+pub(super) fn copy(
+    review: &mut Review<'_>,
+    container: &ContainerSpec,
+    path: &str,
+    copy: &BindCopy,
+) {
+    review.plain_path(path);
+    let is_source =
+        |mount: &Mount| matches!(&mount.source, MountSource::Bind { path: own, .. } if own == path);
+    // The path of a mount is reviewed with the mount.
+    if !path.starts_with(COPY_ROOT) && !container.mounts.iter().any(is_source) {
+        let grant = GrantKind::BindReadOnly.of(path);
+        review.require(format!("the path {path} of the host"), grant);
+    }
     match copy {
         BindCopy::Content { config, digest: _ } => review.uses(Kind::Config, config),
         BindCopy::TooLarge => {}
@@ -90,7 +104,7 @@ pub(super) fn volumes_from(review: &mut Review<'_>, from: &VolumesFrom) {
         read_only: _,
     } = from;
     match container {
-        // `check_outcome` reviews that service.
+        // `sharing` reviews that service.
         Sibling::Service(_) => {}
         Sibling::Container(name) => review.forbid(format!("the volumes of container `{name}`")),
     }

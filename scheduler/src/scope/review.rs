@@ -93,6 +93,12 @@ impl<'a> Review<'a> {
         self
     }
 
+    /// Like [`Self::about`], for an object that is reviewed because of another one.
+    pub(super) fn about_shared(&mut self, what: &str, with: &str) -> &mut Self {
+        self.subject = format!("{what}, which shares namespaces or volumes with `{with}`");
+        self
+    }
+
     pub(super) fn finish(self) -> Result<(), Refusal> {
         if self.violations.is_empty() {
             return Ok(());

@@ -49,6 +49,8 @@ pub(super) fn review(review: &mut Review<'_>, spec: &ServiceSpec) {
         pre_start_of: _,
         per_replica: _,
         force_update: _,
+        // The leader overwrites it.
+        author: _,
     } = spec;
     review.about("service", name).plain_name(name);
     if has_namesake(review, name) {

@@ -1,9 +1,10 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::control_plane::command::{Command, DeployOptions};
+use crate::control_plane::command::{Command, DeployOptions, Orphans, Recreate};
 use crate::control_plane::error::CommandError;
 use crate::control_plane::tests::world::{World, rollback_of, stack};
+use crate::state::draft::{Draft, IdGenerator};
 
 fn scope(grants: &str) -> StackScope {
     let grants = grants.split_whitespace().map(|it| it.parse().unwrap());
@@ -138,7 +139,7 @@ fn each_way_to_another_stack_needs_its_grant() {
     check(mounting("shop_{{.Task.Slot}}"), "volume=shop_*");
     check(container(json!({"network": {"attached": [{"network": "bank_default"}]}})), "network=bank_default");
     check(container(json!({"secrets": [{"source": "bank_key", "target": "/k", "uid": 0, "gid": 0, "mode": 0}]})), "secret=bank_key");
-    check(container(json!({"bind_copies": {"/a": {"content": {"config": "bank_conf", "digest": ""}}}})), "config=bank_conf");
+    check(container(json!({"bind_copies": {"/proc/wharfie-copy/a": {"content": {"config": "bank_conf", "digest": ""}}}})), "config=bank_conf");
     check(service(json!({"container_name": "bank-web-1"})), "container-name=bank-web-1");
     check(routing("bank.example.com", "/"), "domain=bank.example.com");
 }
@@ -167,6 +168,10 @@ fn a_copy_does_not_open_the_path_on_the_host() {
     check(copied("/proc/wharfie-copy/site.conf"), "");
     check(copied("/etc"), "bind-ro=/etc");
     check(copied("/proc/wharfie-copy/../../etc"), "never");
+
+    let compared = |path: &str| container(json!({"bind_copies": {path: "too_large"}}));
+    check(compared("/etc/hostname"), "bind-ro=/etc/hostname");
+    check(compared("/proc/wharfie-copy/../../etc"), "never");
 }
 
 #[test]
@@ -255,4 +260,253 @@ fn an_administrators_definition_can_be_replaced_but_not_restored_or_joined() {
         missing(&mut world, "privileged", rollback_of(&[], Some(1))),
         ""
     );
+}
+
+/// Returns a deployment of services of the stack `shop`, each with changes to its container.
+fn services(shorthand: &str, patches: &[(&str, &Value)]) -> Command {
+    let mut json = serde_json::to_value(stack("shop", shorthand)).unwrap();
+    for (name, patch) in patches {
+        for (key, value) in patch.as_object().unwrap() {
+            json["services"][name]["container"][key] = value.clone();
+        }
+    }
+    deploy(serde_json::from_value(json).unwrap())
+}
+
+/// Returns each way to share something with a service.
+fn joins(name: &str) -> [Value; 4] {
+    [
+        json!({"pid": {"service": name}}),
+        json!({"ipc": {"service": name}}),
+        json!({"network": {"service": name}}),
+        json!({"volumes_from": [{"container": {"service": name}, "read_only": true}]}),
+    ]
+}
+
+fn privileged(mut patch: Value) -> Value {
+    merge(&mut patch, json!({"privileged": true}));
+    patch
+}
+
+#[track_caller]
+fn check_exposed(world: &mut World, command: Command, service: &str) {
+    match world.command(command) {
+        Err(CommandError::SharedWithScope(exposure)) => assert_eq!(exposure.service, service),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_service_that_an_administrators_service_joins_cannot_be_replaced() {
+    for join in joins("web") {
+        let mut world = World::new();
+        let both = services("web v1\nside v1", &[("side", &privileged(join))]);
+        world.command(both).unwrap();
+        world.finish_update();
+        assert_eq!(missing(&mut world, "", services("web v1\napi v1", &[])), "");
+        assert_eq!(
+            missing(&mut world, "", services("web v2", &[])),
+            "privileged"
+        );
+        assert_eq!(
+            missing(&mut world, "privileged", services("web v2", &[])),
+            ""
+        );
+    }
+}
+
+#[test]
+fn a_backup_hook_is_a_change_of_what_runs_in_a_container() {
+    let (mut world, [join, ..]) = (World::new(), joins("web"));
+    let both = services("web v1\nside v1", &[("side", &privileged(join))]);
+    world.command(both).unwrap();
+    let hook = service(json!({"policy": {"backup": {"before": ["true"]}}}));
+    assert_eq!(
+        missing(&mut world, "", deploy(patched("shop", hook))),
+        "privileged"
+    );
+}
+
+#[test]
+fn two_services_that_join_a_third_one_are_connected() {
+    let (mut world, [join, ..]) = (World::new(), joins("web"));
+    let both = services("web v1\nside v1", &[("side", &privileged(join.clone()))]);
+    world.command(both).unwrap();
+    world.finish_update();
+    assert_eq!(
+        missing(&mut world, "", services("spy v1", &[("spy", &join)])),
+        "privileged"
+    );
+    // The old container runs until the update succeeds, and returns if it fails.
+    let replaced = services("spy v1\nside v2", &[("spy", &join)]);
+    assert_eq!(missing(&mut world, "", replaced), "privileged");
+}
+
+#[test]
+fn a_container_that_another_stack_joins_cannot_be_replaced() {
+    let mut world = World::new();
+    world.up("web v1").unwrap();
+    world.finish_update();
+    let joiner = container(json!({"pid": {"container": "shop-web-1"}}));
+    world.command(deploy(patched("bank", joiner))).unwrap();
+    assert_eq!(missing(&mut world, "", services("web v2", &[])), "never");
+}
+
+#[test]
+fn a_scopes_service_inherits_nothing_that_is_deployed_later() {
+    let more = privileged(json!({}));
+    for join in joins("agent") {
+        let mut world = World::new();
+        let first = services("agent v1\nw v1", &[("w", &join)]);
+        assert_eq!(missing(&mut world, "", first), "");
+        world.finish_update();
+        check_exposed(&mut world, services("agent v1", &[("agent", &more)]), "w");
+        let side = privileged(json!({"pid": {"service": "agent"}}));
+        check_exposed(&mut world, services("side v1", &[("side", &side)]), "agent");
+
+        // Deploying the same definition does not make the containers the administrator's.
+        let mut all = services("agent v1\nw v1", &[("agent", &more), ("w", &join)]);
+        check_exposed(&mut world, all.clone(), "w");
+        if let Command::Deploy { options, .. } = &mut all {
+            options.recreate = Recreate::Always;
+        }
+        world.command(all).unwrap();
+    }
+}
+
+#[test]
+fn a_client_cannot_choose_the_author() {
+    let mut world = World::new();
+    let claim = service(json!({"author": {"stack": "shop", "grants": ["privileged"]}}));
+    assert_eq!(missing(&mut world, "", deploy(patched("shop", claim))), "");
+    let web = world.plane.state().service_named("shop", "web").unwrap();
+    assert_eq!(web.spec.author.as_deref(), Some(&scope("")));
+}
+
+#[test]
+fn a_scopes_service_does_not_get_a_volume_that_is_redefined_later() {
+    let mut world = World::new();
+    let data = |settings: Value| deploy(patched("shop", with_volume("shop_data", settings)));
+    assert_eq!(missing(&mut world, "", data(json!({}))), "");
+    let mut after = world.plane.state().clone();
+    let mut volume = (*after.volumes["shop_data"]).clone();
+    volume.spec.driver_opts = [("device".to_owned(), "/srv".to_owned())].into();
+    let change = Change::SetVolume(Arc::new(volume));
+    let mut ids = IdGenerator::new([0; 32]);
+    let mut draft = Draft::new(&after, &mut ids, after.at);
+    draft.push(change.clone());
+    after = draft.state().clone();
+    let exposure = sharing::check_authors(world.plane.state(), &after, &[change]).unwrap_err();
+    assert!(
+        exposure
+            .to_string()
+            .contains("`driver_opts` of `shop_data`"),
+        "{exposure}"
+    );
+}
+
+#[test]
+fn the_config_of_an_administrators_service_cannot_be_changed() {
+    let with_config = |text: &str, patch: Value| {
+        let mut stack = json!({"configs": {"c": {"name": "shop_c"}}});
+        merge(&mut stack, patch);
+        let mut stack = patched("shop", stack);
+        stack.configs.get_mut("c").unwrap().content = Some(text.into());
+        stack
+    };
+    let grant =
+        json!({"configs": [{"source": "shop_c", "target": "/c", "uid": 0, "gid": 0, "mode": 0}]});
+    let mut world = World::new();
+    world
+        .command(deploy(with_config("one", container(privileged(grant)))))
+        .unwrap();
+    let mut other = with_config("two", json!({}));
+    other.services = stack("shop", "api v1").services;
+    assert_eq!(missing(&mut world, "", deploy(other)), "privileged");
+}
+
+#[test]
+fn a_container_does_not_start_in_what_an_automatic_rollback_brings_back() {
+    let (mut world, [join, ..]) = (World::new(), joins("web"));
+    let both = services("web v1\nside v1", &[("side", &join)]);
+    assert_eq!(missing(&mut world, "", both), "");
+    world.finish_update();
+    let refusals = |state: &State| {
+        let node = crate::control_plane::tests::world::node();
+        let assignment = crate::assignment::AssignmentInputs::read(state).assignment(&node, 0);
+        let refused = assignment.tasks.iter().filter(|it| it.refusal.is_some());
+        Vec::from_iter(refused.map(|it| it.service.clone()))
+    };
+    let state = world.plane.state();
+    assert!(refusals(state).is_empty());
+    for name in ["web", "side"] {
+        let mut service = Service::clone(state.service_named("shop", name).unwrap());
+        let spec = Arc::make_mut(&mut service.spec);
+        (spec.author, Arc::make_mut(&mut spec.container).privileged) = (None, true);
+        service
+            .versions
+            .insert(service.version, service.spec.clone());
+        let mut ids = IdGenerator::new([0; 32]);
+        let mut draft = Draft::new(state, &mut ids, state.at);
+        draft.push(Change::SetService(Arc::new(service)));
+        assert_eq!(refusals(draft.state()), ["side"]);
+    }
+}
+
+#[test]
+fn the_number_of_services_is_limited() {
+    let many = Vec::from_iter((0..=MAX_SERVICES).map(|number| format!("s{number} v1")));
+    assert_eq!(
+        missing(&mut World::new(), "", services(&many.join("\n"), &[])),
+        "never"
+    );
+}
+
+#[test]
+fn an_administrators_edit_of_a_scopes_service_is_not_inherited() {
+    let (mut world, [.., join]) = (World::new(), joins("agent"));
+    assert_eq!(
+        missing(&mut world, "", services("agent v1\nw v1", &[("w", &join)])),
+        ""
+    );
+    world.finish_update();
+    // `docker service update` begins with the stored definition.
+    let mut edit = services("agent v1", &[("agent", &privileged(json!({})))]);
+    if let Command::Deploy { stack, .. } = &mut edit {
+        set_author(&scope(""), stack);
+    }
+    check_exposed(&mut world, edit, "agent");
+}
+
+#[test]
+fn a_container_does_not_start_beside_a_scopes_container_that_is_slow_to_stop() {
+    let (mut world, [join, ..]) = (World::new(), joins("web"));
+    world.up("web v1").unwrap();
+    world.finish_update();
+    assert_eq!(
+        missing(&mut world, "", services("spy v1", &[("spy", &join)])),
+        ""
+    );
+    world.finish_update();
+    let mut admin = services("web v1\nside v1", &[("side", &privileged(join))]);
+    if let Command::Deploy { options, .. } = &mut admin {
+        options.orphans = Orphans::Remove;
+    }
+    world.command(admin).unwrap();
+    let side = world
+        .assignment
+        .tasks
+        .iter()
+        .find(|it| it.service == "side");
+    assert!(side.unwrap().refusal.is_some());
+    world.finish_update();
+    assert!(world.assignment.tasks.iter().all(|it| it.refusal.is_none()));
+}
+
+#[test]
+fn the_number_of_connections_is_limited() {
+    let from = json!({"container": {"service": "web"}, "read_only": true});
+    let many = json!({"volumes_from": vec![from; 101]});
+    let command = services("web v1\nw v1", &[("w", &many)]);
+    assert_eq!(missing(&mut World::new(), "", command), "never");
 }

@@ -36,6 +36,8 @@ pub(super) fn vary(choices: &mut Choices, spec: &mut ServiceSpec, storage: &Stor
         pre_start_of: _, per_replica: _,
         // Neither placement nor updates depend on these.
         routes: _, labels: _, attach: _,
+        // The leader sets it.
+        author: _,
     } = spec;
     vary_container(choices, name, Arc::make_mut(container), storage);
     vary_placement(choices, placement);

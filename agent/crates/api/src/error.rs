@@ -216,7 +216,8 @@ fn command_error_status(error: &CommandError) -> StatusCode {
         CommandError::NetworkPredefined { .. } | CommandError::NetworkInUse { .. } => {
             StatusCode::FORBIDDEN
         }
-        CommandError::OutOfScope(_) => StatusCode::FORBIDDEN,
+        CommandError::OutOfScope(_) | CommandError::SharedWithScope(_) => StatusCode::FORBIDDEN,
+        CommandError::Panicked => StatusCode::INTERNAL_SERVER_ERROR,
         CommandError::NotLeader { .. }
         | CommandError::NoQuorum
         | CommandError::NotAManager { .. }

@@ -20,6 +20,7 @@ use super::network::Attachment;
 use super::rebalance::Rebalance;
 use super::rollout::Rollout;
 use super::schedule::{JobState, Schedule};
+use super::scope::StackScope;
 use super::task::{StopRequest, WaitsFor};
 use super::time::Timestamp;
 use super::volume::VolumeSpec;
@@ -99,6 +100,10 @@ pub struct ServiceSpec {
     /// (`docker service update --force`).
     #[serde(skip_serializing_if = "is_zero")]
     pub force_update: u64,
+    /// The scope of the token or source that has defined the containers; `None` for an administrator. The leader sets
+    /// it, and it stays with the definition through rollbacks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub author: Option<Arc<StackScope>>,
 }
 
 fn is_zero(number: &u64) -> bool {

@@ -90,6 +90,7 @@ impl Prepared {
         let (scope, mut admitted_pins) = (request.scope().cloned(), BTreeMap::new());
         if let Some(scope) = &scope {
             scoped::copies::detach(scope, &mut stack);
+            scheduler::scope::set_author(scope, &mut stack);
             // The leader repeats this. The checks below would tell what the hosts have.
             scheduler::scope::check_stack(&context.state(), scope, &stack)
                 .map_err(CommandError::from)?;
