@@ -111,6 +111,7 @@ fn config(options: DaemonOptions) -> Result<DaemonConfig, CliError> {
         pidfile: options.pidfile,
         listen_addr: options.listen_addr,
         advertise_addr: options.advertise_addr,
+        removed_stacks: options.removed_stacks,
         group: settings.group,
         insecure_registries: settings.insecure_registries,
         image_policy: settings.image_policy,

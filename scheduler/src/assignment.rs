@@ -31,7 +31,7 @@ pub(crate) use overlay::is_ingress_node;
 pub(crate) use overlay::spans_nodes;
 pub(crate) use placeholders::container_data;
 pub use placeholders::filled_container;
-pub(crate) use placeholders::filled_for_slot;
+pub(crate) use placeholders::{filled_for_slot, template_inputs};
 pub use published::{Backend, ServedRoute, served_routes};
 pub(crate) use published::{ingress_networks, is_published};
 pub(crate) use rules::assigned as assigned_rules;
@@ -64,6 +64,7 @@ use wharfie_model::task::{DesiredState, StopRequest, Task, TaskState};
 use self::ingress::SharedInputs;
 use crate::reconcile::data::{abandoned, awaited, host_paths};
 use crate::reconcile::{owners, slot};
+use crate::scope::sharing;
 use crate::state::{State, Table, is_on_node};
 
 /// The inputs of all assignments at one revision. Cheap to clone.
@@ -245,6 +246,10 @@ fn stop_request(service: &Service, task: &Task) -> Option<StopRequest> {
 }
 
 fn assigned(state: &State, service: &Service, spec: &ServiceSpec, task: &Task) -> AssignedTask {
+    let filled = placeholders::with_contents(state, spec, task);
+    let joins = joined_containers(state, service, &spec.container, task);
+    let refusal = (filled.over_budget.map(|limit| limit.to_string()))
+        .or_else(|| sharing::of_task(state, service, spec, &joins).map(|it| it.to_string()));
     AssignedTask {
         id: task.id.clone(),
         container: task.container.clone(),
@@ -252,7 +257,7 @@ fn assigned(state: &State, service: &Service, spec: &ServiceSpec, task: &Task) -
         service: spec.name.clone(),
         stack: service.stack.clone(),
         slot: task.slot,
-        spec: with_resources(&placeholders::with_contents(state, spec, task), task),
+        spec: with_resources(&filled.container, task),
         desired: task.desired,
         stop: stop_request(service, task),
         uses_ingress: published::uses_ingress(state, service, spec),
@@ -261,12 +266,13 @@ fn assigned(state: &State, service: &Service, spec: &ServiceSpec, task: &Task) -
         resources: task.resources.clone(),
         interfaces: interfaces(state, &spec.container, &task.attachments),
         virtual_addresses: virtual_addresses(service, task),
-        joins: joined_containers(state, service, &spec.container, task),
+        joins,
         existing_paths: host_paths::existing(state, service, spec, task),
         adopts_volumes: abandoned::is_adopting(state, task),
         has_network_sidecars: has_network_sidecars(state, service),
         had_anonymous_volumes: awaited::had_anonymous_volumes(state, task),
         is_held: awaited::is_held(state, task),
+        refusal,
         autonomy: task.autonomy,
         depends_on: dependency::stopped_after(spec)
             .into_iter()
@@ -455,7 +461,7 @@ fn contents(
     names: impl Fn(&ContainerSpec) -> Vec<&String>,
 ) -> BTreeMap<String, Vec<u8>> {
     let needed = specs.iter().flat_map(|spec| names(&spec.container));
-    needed
+    (BTreeSet::from_iter(needed).into_iter())
         .filter_map(|name| Some((name.clone(), table.get(name)?.spec.content.clone()?)))
         .collect()
 }

@@ -38,6 +38,7 @@ mod cluster;
 mod container;
 mod data;
 mod deploy;
+mod excluded;
 mod fencing;
 mod former_content;
 mod liveness;
@@ -51,10 +52,12 @@ mod ui_access;
 mod volume_copy;
 
 use std::collections::{BTreeSet, VecDeque};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use self::balancers::Balancers;
 use self::clock::Clock;
+use self::excluded::ExcludedStacks;
 use self::fencing::LeaseTimers;
 use self::liveness::{Liveness, NodeStatusChange};
 use self::quorum::{COMMAND_TIMEOUT_TICKS, GroupState};
@@ -79,6 +82,7 @@ use crate::state::{Batch, Change, Draft, RequestId, State};
 
 pub use cluster::find_node;
 pub use command::{Command, DeployOptions, Reply};
+pub use deploy::check_limits;
 pub(crate) use deploy::{steps, stop_first};
 pub use error::{CommandError, NodeBusyReason};
 pub use quorum::{RaftProgress, RaftStatus};
@@ -93,6 +97,8 @@ pub const SNAPSHOT_INTERVAL_ENTRIES: u64 = 2000;
 const SNAPSHOT_INTERVAL_BYTES: [usize; 2] = [256 << 10, 256 << 20];
 /// Maximum size in bytes of the log that stays in memory behind a snapshot.
 const MAX_KEPT_LOG_BYTES: usize = 32 << 20;
+/// Further commands wait for the next decision, so that together they cannot make an entry too large to replicate.
+const FULL_BATCH_BYTES: usize = 4 << 20;
 /// About twice the size of a task or a node in a snapshot, in bytes.
 const LOG_BYTES_PER_ROW: usize = 1 << 11;
 /// Maximum number of commands queued while the group has no quorum. Further commands are rejected
@@ -219,6 +225,7 @@ pub struct ControlPlane {
     /// Nodes whose status in the state is out of date.
     status_changes: Vec<NodeStatusChange>,
     snapshot_interval: u64,
+    excluded: ExcludedStacks,
 }
 
 /// A command that is waiting for a decision.
@@ -305,6 +312,7 @@ impl ControlPlane {
             lease_timers: LeaseTimers::default(),
             status_changes: Vec::new(),
             snapshot_interval: SNAPSHOT_INTERVAL_ENTRIES,
+            excluded: ExcludedStacks::default(),
         })
     }
 
@@ -313,6 +321,18 @@ impl ControlPlane {
     pub fn with_snapshot_interval(mut self, entries: u64) -> Self {
         self.snapshot_interval = entries;
         self
+    }
+
+    /// Makes this member evaluate nothing of these stacks, and remove them when it leads.
+    #[must_use]
+    pub fn without_stacks(mut self, stacks: BTreeSet<String>) -> Self {
+        self.excluded = ExcludedStacks(stacks);
+        self
+    }
+
+    /// Returns the state for other tasks to read. It lacks the definitions of [some stacks](Self::without_stacks).
+    pub fn state_to_publish(&self) -> State {
+        self.excluded.hidden_in(&self.state)
     }
 
     /// Returns the committed state, as far as this member has received it.
@@ -499,6 +519,7 @@ impl ControlPlane {
             .with_suspects(suspects)
             .with_voters(voters)
             .with_load(self.load.clone());
+        self.excluded.remove(&mut draft);
         // Only an unfinished rollout or move measures time. Without one the jump stays pending, and
         // nothing is written.
         let has_rollout = self.state.unfinished_services().next().is_some()
@@ -520,23 +541,36 @@ impl ControlPlane {
         for (node, report) in self.reports.drain(..) {
             reconcile::observe(&mut draft, &node, &report);
         }
-        let mut answers = Vec::new();
-        for QueuedCommand { id, command, .. } in waiting {
+        let (mut answers, mut bytes) = (Vec::new(), 0_usize);
+        let mut waiting = waiting.into_iter();
+        while bytes < FULL_BATCH_BYTES
+            && let Some(QueuedCommand { id, command, .. }) = waiting.next()
+        {
             // The previous leader may have executed it.
             if let Some(reply) = self.state.answer(&id) {
                 let (reply, revision) = (reply.clone(), self.state.version);
                 outputs.push(reply_to(id, Ok(Answer { reply, revision })));
                 continue;
             }
-            let mark = draft.mark();
-            match execute(&mut draft, *command) {
-                Ok(reply) => answers.push((id, reply)),
+            let (mark, first) = (draft.mark(), draft.len());
+            let result = contain_panic(|| execute(&mut draft, *command));
+            match result.and_then(|reply| self.excluded.check(draft.state()).map(|()| reply)) {
+                Ok(reply) => {
+                    let changes = draft.changes().get(first..);
+                    bytes = bytes.saturating_add(deploy::size::encoded_len(&changes));
+                    answers.push((id, reply));
+                }
                 Err(error) => {
+                    debug_assert!(
+                        !matches!(error, CommandError::Panicked),
+                        "tests must notice"
+                    );
                     draft.rewind(mark);
                     outputs.push(reply_to(id, Err(error)));
                 }
             }
         }
+        self.commands.extend(waiting);
         self.wake_at = reconcile(&mut draft, &mut self.reconcile_cache);
         let (changes, mut outcome) = draft.into_parts();
         let (answers, unchanged) = if changes.is_empty() {
@@ -685,6 +719,10 @@ impl ControlPlane {
 
     /// Publishes the assignments that have changed.
     fn assign(&mut self, outputs: &mut Vec<Output>) {
+        if self.excluded.check(&self.state).is_err() {
+            // The next decision removes the stack.
+            return;
+        }
         let dirty = std::mem::take(&mut self.dirty);
         let news = self.publisher.pending_updates(&self.state, dirty);
         self.balancers.publish(news.iter(), self.state.version);
@@ -797,9 +835,16 @@ fn read_state(bytes: &[u8]) -> Option<State> {
     serde_json::from_slice(bytes).ok()
 }
 
+/// Turns a panic into a refusal. A command changes only the draft, which the caller rewinds. Otherwise a client could
+/// stop one leader after the other, by sending the command again.
+fn contain_panic<T>(work: impl FnOnce() -> Result<T, CommandError>) -> Result<T, CommandError> {
+    catch_unwind(AssertUnwindSafe(work)).unwrap_or(Err(CommandError::Panicked))
+}
+
 /// Executes one command on the draft.
 pub(crate) fn execute(draft: &mut Draft<'_>, command: Command) -> Result<Reply, CommandError> {
     let abandoned = fencing::abandoned_replicas(draft.state());
+    let (before, first) = (draft.state().clone(), draft.len());
     let reply = dispatch(draft, command)?;
     fencing::check_still_replicas(draft.state(), &abandoned)?;
     let changes = draft.changes().get(first..).unwrap_or_default();

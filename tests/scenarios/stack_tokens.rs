@@ -197,3 +197,47 @@ fn a_job_reaches_neither_the_host_nor_another_stack() {
     dial("absent").fails_with(1).never_says("HTTP/1.1");
     job.host.wharfie("-p bank down -v").succeeds();
 }
+
+#[test]
+fn a_job_harms_neither_the_manager_nor_an_administrators_service() {
+    let mut job = Job::start();
+    let service = |name: &str, attributes: &str| {
+        format!(
+            "  {name}: {{image: 'busybox:1.35', init: true, command: sleep 300, {attributes}}}\n"
+        )
+    };
+    let file = |services: &[&str]| format!("services:\n{}", services.concat());
+
+    let long = "environment: {A: '{{range 50000}}x{{end}}{{.Task.Slot}}'}";
+    job.write("compose.yaml", &file(&[&service("web", long)]));
+    for words in ["up -d --dry-run", "up -d"] {
+        let refused = job.run(words).fails_with(1);
+        refused.says("too many steps").never_says("unchanged");
+    }
+
+    let web = service("web", "environment: {DB_PASSWORD: first}");
+    let side = service("side", "pid: 'service:web', volumes: ['/etc:/host:ro']");
+    let both = file(&[&web, &side]);
+    job.write("compose.yaml", &file(&[&web]));
+    job.run("up -d").succeeds();
+    let joined = job.host.compose("shop", &both, "up -d").fails_with(1);
+    joined.says("--force-recreate");
+    (job.host.compose("shop", &both, "up -d --force-recreate")).succeeds();
+    job.write("compose.yaml", &file(&[&web.replace("first", "second")]));
+    job.run("up -d").fails_with(1).says("--allow bind-ro=/etc");
+    let plan = job
+        .host
+        .compose("shop", &both.replace("first", "second"), "plan");
+    plan.says("environment.DB_PASSWORD: (hidden 1) → (hidden 2)");
+
+    job.host.kill_agent();
+    job.host.options.push("--remove-stack=shop".to_owned());
+    job.host.start_agent();
+    eventually("the stack is removed", || {
+        let ran = job.host.wharfie("container ls -aq");
+        (ran.stdout.is_empty().then_some(())).ok_or_else(|| ran.to_string())
+    });
+    job.write("compose.yaml", &file(&[&web]));
+    job.run("up -d").fails_with(1).says("--remove-stack");
+    job.host.leaves_nothing();
+}

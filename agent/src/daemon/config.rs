@@ -30,6 +30,8 @@ pub struct DaemonConfig {
     /// chose.
     pub listen_addr: Option<String>,
     pub advertise_addr: Option<String>,
+    /// Stacks that keep the manager from running, and that it removes.
+    pub removed_stacks: Vec<String>,
     /// The group that may use the sockets. `None` selects the first of the usual groups that
     /// exists.
     pub group: Option<String>,

@@ -182,6 +182,7 @@ async fn start_manager(
         node: membership.node().clone(),
         key: membership.key().clone(),
         start_mode,
+        removed_stacks: config.removed_stacks.iter().cloned().collect(),
         transport: Some(transport),
     };
     if transition == Some(Transition::ForceNewCluster) {

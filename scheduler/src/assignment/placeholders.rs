@@ -10,20 +10,35 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use wharfie_model::container::{ContainerSpec, FileGrant, Mount, MountSource, RenderedContent};
-use wharfie_model::content::{SecretBytes, StoredContent};
+use wharfie_model::content::{ContentSpec, SecretBytes, StoredContent};
 use wharfie_model::content_template::{
     self, ContainerData, NodeData, PlatformData, ServiceData, TaskData, TemplateInputs, is_template,
 };
 use wharfie_model::service::ServiceSpec;
 use wharfie_model::task::Task;
+use wharfie_model::template_budget::OverBudget;
 
 use crate::state::{State, Table};
 
 /// Returns the definition of a task's container with its templates expanded. `spec` is the spec of
 /// the version that the task runs.
 pub fn filled_container(state: &State, spec: &ServiceSpec, task: &Task) -> Arc<ContainerSpec> {
+    fill_for_task(state, spec, task).container
+}
+
+/// A definition with its templates expanded.
+pub(super) struct Filled {
+    pub(super) container: Arc<ContainerSpec>,
+    /// Set if a template was left unexpanded for this reason. The container must not start then.
+    pub(super) over_budget: Option<OverBudget>,
+}
+
+fn fill_for_task(state: &State, spec: &ServiceSpec, task: &Task) -> Filled {
     if !has_templates(&spec.container) {
-        return spec.container.clone();
+        return Filled {
+            container: spec.container.clone(),
+            over_budget: None,
+        };
     }
     fill(&spec.container, &container_data(state, spec, task))
 }
@@ -49,22 +64,27 @@ pub(crate) fn filled_for_slot(stack: &str, spec: &ServiceSpec, slot: u32) -> Arc
             ..TaskData::default()
         },
     };
-    fill(&spec.container, &data)
+    fill(&spec.container, &data).container
 }
 
-fn fill(container: &ContainerSpec, data: &ContainerData) -> Arc<ContainerSpec> {
-    let mut container = container.clone();
+fn fill(container: &ContainerSpec, data: &ContainerData) -> Filled {
+    let (mut container, mut over_budget) = (container.clone(), None);
     let environment = container.environment.values_mut().flatten();
     let mounts = container.mounts.iter_mut().flat_map(mount_texts);
     for text in (container.hostname.iter_mut())
         .chain(environment)
         .chain(mounts)
     {
-        if let Cow::Owned(filled) = content_template::fill(text, data) {
-            *text = filled;
+        match content_template::try_fill(text, data) {
+            Ok(Cow::Owned(filled)) => *text = filled,
+            Ok(Cow::Borrowed(_)) => {}
+            Err(limit) => over_budget = Some(limit),
         }
     }
-    Arc::new(container)
+    Filled {
+        container: Arc::new(container),
+        over_budget,
+    }
 }
 
 /// Returns the hostname of a task's container.
@@ -78,22 +98,37 @@ pub(super) fn hostname(state: &State, spec: &ServiceSpec, task: &Task) -> Option
 }
 
 /// Like [`filled_container`], but also renders templated secrets and configs.
-pub(super) fn with_contents(state: &State, spec: &ServiceSpec, task: &Task) -> Arc<ContainerSpec> {
-    let mut container = filled_container(state, spec, task);
-    if has_content_templates(&container, state) {
-        let inputs = TemplateInputs {
-            container: container_data(state, spec, task),
-            environment: (container.environment.iter())
-                .filter_map(|(name, value)| Some((name.clone(), value.clone()?)))
-                .collect(),
-            secrets: granted_files(&container.secrets, &state.secrets),
-            configs: granted_files(&container.configs, &state.configs),
-        };
-        let container = Arc::make_mut(&mut container);
+pub(super) fn with_contents(state: &State, spec: &ServiceSpec, task: &Task) -> Filled {
+    let mut filled = fill_for_task(state, spec, task);
+    if has_content_templates(&filled.container, state) {
+        let inputs = template_inputs(
+            &filled.container,
+            container_data(state, spec, task),
+            |name| Some(&state.secrets.get(name)?.spec),
+            |name| Some(&state.configs.get(name)?.spec),
+        );
+        let container = Arc::make_mut(&mut filled.container);
         render_grants(&mut container.secrets, &state.secrets, &inputs);
         render_grants(&mut container.configs, &state.configs, &inputs);
     }
-    container
+    filled
+}
+
+/// Returns what the templates among a container's secrets and configs can read.
+pub(crate) fn template_inputs<'a>(
+    container: &ContainerSpec,
+    data: ContainerData,
+    secret: impl Fn(&str) -> Option<&'a ContentSpec>,
+    config: impl Fn(&str) -> Option<&'a ContentSpec>,
+) -> TemplateInputs {
+    TemplateInputs {
+        container: data,
+        environment: (container.environment.iter())
+            .filter_map(|(name, value)| Some((name.clone(), value.clone()?)))
+            .collect(),
+        secrets: granted_files(&container.secrets, secret),
+        configs: granted_files(&container.configs, config),
+    }
 }
 
 /// Returns whether templates are expanded for the container. Containers from the Engine API's
@@ -190,16 +225,16 @@ fn render_grants(
 
 /// Returns the contents of a container's files, keyed by the names that the service gives them:
 /// both relative to the default directory, as in Swarm, and as full paths.
-fn granted_files(
+fn granted_files<'a>(
     grants: &[FileGrant],
-    table: &Table<String, StoredContent>,
-) -> BTreeMap<String, Vec<u8>> {
+    find: impl Fn(&str) -> Option<&'a ContentSpec>,
+) -> BTreeMap<String, Arc<[u8]>> {
     let mut files = BTreeMap::new();
     for grant in grants {
-        let stored = table.get(&grant.source);
-        let Some(content) = stored.and_then(|stored| stored.spec.content.clone()) else {
+        let Some(content) = find(&grant.source).and_then(|spec| spec.content.as_deref()) else {
             continue;
         };
+        let content: Arc<[u8]> = content.into();
         let target = grant.target.as_str();
         let short = target.strip_prefix("/run/secrets/");
         let short = short.or_else(|| target.strip_prefix('/')).unwrap_or(target);

@@ -4,11 +4,12 @@
 pub(super) mod autoscale;
 mod borrowers;
 mod check;
+mod cost;
 mod images;
 pub(super) mod migrations;
 pub(super) mod mode;
 pub(super) mod rollback;
-mod size;
+pub(super) mod size;
 pub(crate) mod steps;
 pub(super) mod storage;
 mod takeover;
@@ -45,11 +46,37 @@ use crate::reconcile::{canary, place, rollout, slot};
 use crate::scope::sharing;
 use crate::state::{Change, Draft, State};
 
+/// Checks that a request is small enough to look at. The leader repeats this, but the manager that receives the request
+/// expands templates for each replica before that.
+///
+/// # Errors
+///
+/// Returns the limit that the stack exceeds, with the replicas in its definition or with those in the options.
+pub fn check_limits(
+    state: &State,
+    stack: &Stack,
+    options: &DeployOptions,
+) -> Result<(), CommandError> {
+    let check = |stack: &Stack| {
+        size::check(state, &stack.name, stack.services.values())?;
+        cost::check_without_trying(state, stack)
+    };
+    size::check_definition(stack)?;
+    check(stack)?;
+    if options.scale.is_empty() {
+        return Ok(());
+    }
+    let mut scaled = stack.clone();
+    scale(&mut scaled, options)?;
+    check(&scaled)
+}
+
 pub(super) fn deploy(
     draft: &mut Draft<'_>,
     mut stack: Stack,
     options: &DeployOptions,
 ) -> Result<Reply, CommandError> {
+    size::check_definition(&stack)?;
     check_expected(draft.state(), &stack, options)?;
     super::former_content::keep_unchanged_copies(draft.state(), &mut stack);
     let base = &options.planned_base;
@@ -59,8 +86,9 @@ pub(super) fn deploy(
     {
         return Err(CommandError::PlanOutdated { stack: stack.name });
     }
-    let name = stack.name.clone();
+    let (name, first) = (stack.name.clone(), draft.len());
     let reply = deploy_because(draft, stack, options, DeploymentCause::Up)?;
+    size::check_written(&name, draft.changes().get(first..).unwrap_or_default())?;
     if let Some(commit) = &options.commit {
         sources::record_deployment(draft, &name, commit)?;
     }
@@ -82,7 +110,8 @@ pub(super) fn deploy_because(
     let selected = select(&stack, options)?;
     scale(&mut stack, options)?;
     let specs = selected.iter().filter_map(|name| stack.services.get(name));
-    size::check(&before, &stack.name, specs)?;
+    size::check(&before, &stack.name, specs.clone())?;
+    cost::check(&before, &stack, specs)?;
     autoscale::keep_replicas(&before, &mut stack, &selected, options)?;
     bind_ports(&before, &mut stack);
     if options.recreate != Recreate::Never {
@@ -767,6 +796,7 @@ pub(super) fn check_scale(state: &State, service: &Service) -> Result<(), Comman
     check_container_name_replicas(&service.spec)?;
     let stack = service.stack.as_deref().unwrap_or_default();
     size::check(state, stack, std::iter::once(&*service.spec))?;
+    cost::check_scale(state, stack, &service.spec)?;
     check::check_generated_names(state, stack, &service.spec)?;
     check::ports_are_free(state, service)?;
     if let Some(old) = state.service(&service.id) {

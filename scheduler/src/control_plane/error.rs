@@ -194,6 +194,33 @@ pub enum CommandError {
         /// The service with the most containers.
         largest: String,
     },
+    #[error(
+        "the definitions of the containers of stack `{stack}` can expand to {mebibytes} MiB, but the limit is {limit} MiB"
+    )]
+    StackTooLarge {
+        stack: String,
+        mebibytes: u64,
+        limit: u64,
+        /// The service with the largest part.
+        largest: String,
+    },
+    #[error("stack `{stack}`: the {what} has {mebibytes} MiB, but the limit is {limit} MiB")]
+    TooManyBytes {
+        stack: String,
+        what: String,
+        mebibytes: usize,
+        limit: usize,
+    },
+    #[error("service `{service}`: {place}: {reason}")]
+    TemplateOverBudget {
+        service: String,
+        place: String,
+        reason: String,
+    },
+    #[error("stack `{stack}` cannot be used, because the leader was started with `--remove-stack`")]
+    StackExcluded { stack: String },
+    #[error("the manager has failed to execute the command, and has changed nothing")]
+    Panicked,
     #[error("service `{service}` cannot be scaled")]
     FixedScale { service: String },
     #[error("service `{service}`: {reason}")]

@@ -43,6 +43,22 @@ pub(super) fn remove_stack(
             .filter(|it| it.stack.as_deref() == Some(stack));
         own.try_for_each(|it| super::plugins::check_removable(draft.state(), &it.spec))?;
     }
+    begin_removal(draft, stack, names, volumes, grace_seconds);
+    Ok(Reply::Done)
+}
+
+/// Removes a whole stack except for its volumes, which nothing can refuse.
+pub(super) fn remove_keeping_volumes(draft: &mut Draft<'_>, stack: &str) {
+    begin_removal(draft, stack, &[], Volumes::Keep, None);
+}
+
+fn begin_removal(
+    draft: &mut Draft<'_>,
+    stack: &str,
+    names: &[String],
+    volumes: Volumes,
+    grace_seconds: Option<i64>,
+) {
     let request = StopRequest {
         grace_seconds,
         remove_volumes: volumes != Volumes::Keep,
@@ -55,7 +71,7 @@ pub(super) fn remove_stack(
         }
     }
     if !names.is_empty() {
-        return Ok(Reply::Done);
+        return;
     }
     if let Some(record) = draft.state().stacks.get(stack) {
         let mut record = (**record).clone();
@@ -76,7 +92,6 @@ pub(super) fn remove_stack(
             remove_kept_volumes(draft, stack);
         }
     }
-    Ok(Reply::Done)
 }
 
 /// Returns the named services and their `pre_start` steps.

@@ -4,6 +4,7 @@ mod containers;
 mod contents;
 mod deploying;
 mod flags;
+mod harm;
 mod history;
 mod safety;
 mod swarm;

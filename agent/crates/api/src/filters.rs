@@ -119,12 +119,15 @@ impl Filters {
     ///
     /// Returns [`EngineError::BadRequest`] for an invalid regular expression.
     pub(crate) fn names(&self) -> Result<NamePatterns, EngineError> {
-        self.values("name")
+        let patterns = self.values("name");
+        // Real patterns are far below a megabyte when compiled. Many patterns have to share the memory.
+        let limit = (16 << 20) / patterns.len().max(16);
+        patterns
             .iter()
             .map(|pattern| {
-                // Real patterns are far below a megabyte when compiled.
                 regex::RegexBuilder::new(pattern)
-                    .size_limit(1 << 20)
+                    .size_limit(limit)
+                    .dfa_size_limit(limit)
                     .build()
                     .map_err(|_| {
                         EngineError::BadRequest(format!("invalid filter 'name={pattern}'"))

@@ -26,6 +26,9 @@ use super::version::ApiVersion;
 
 /// Largest JSON body: a stack with the contents of its secrets and configs is far smaller.
 const MAX_JSON_BYTES: usize = 64 << 20;
+/// Limits for the body of a caller with a scope. A service has about 30 objects and arrays.
+const MAX_COLLECTIONS: usize = 50_000;
+const MAX_STRINGS: usize = 500_000;
 
 /// Renames a document's keys to the field names of the expected body.
 type MatchFields = fn(&mut Document) -> serde_json::Result<()>;
@@ -246,10 +249,36 @@ impl ApiRequest {
     }
 
     async fn read_body(&mut self) -> Result<Bytes, EngineError> {
-        body::collect(self.take_body(), MAX_JSON_BYTES)
-            .await
-            .map_err(|error| unreadable_body(&*error))
+        let bytes = body::collect(self.take_body(), MAX_JSON_BYTES).await;
+        let bytes = bytes.map_err(|error| unreadable_body(&*error))?;
+        if self.scope().is_some() && has_too_many_values(&bytes) {
+            return Err(EngineError::BadRequest(format!(
+                "the request body has more than {MAX_COLLECTIONS} objects and arrays, or more than {MAX_STRINGS} strings"
+            )));
+        }
+        Ok(bytes)
     }
+}
+
+/// Counts without parsing, because an empty object takes a kilobyte once its defaults are filled in.
+fn has_too_many_values(json: &[u8]) -> bool {
+    let (mut collections, mut strings) = (0, 0);
+    let mut bytes = json.iter();
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'{' | b'[' => collections += 1,
+            b'"' => {
+                strings += 1;
+                while let Some(byte) = bytes.next().filter(|byte| **byte != b'"') {
+                    if *byte == b'\\' {
+                        bytes.next();
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+    collections > MAX_COLLECTIONS || strings > MAX_STRINGS
 }
 
 fn invalid_json(error: serde_json::Error) -> EngineError {

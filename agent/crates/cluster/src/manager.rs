@@ -45,6 +45,7 @@ use scheduler::control_plane::{
 use scheduler::raft::{self, EntryKind, Message, PersistedState, TICK, Write};
 use scheduler::state::{Batch, Change, RequestId, State};
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use wharfie_model::id::NodeId;
 use wharfie_model::task_report::Report;
@@ -77,6 +78,8 @@ const BATCH_PAUSE_PER_NODE: Duration = Duration::from_micros(10);
 const MIN_BATCH_PAUSE: Duration = Duration::from_millis(1);
 /// Upper bound on the batching delay, well below raft's tick.
 const MAX_BATCH_PAUSE: Duration = Duration::from_millis(20);
+/// The same as after a panic of the main thread.
+const PANIC_EXIT_CODE: i32 = 101;
 const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A handle for sending requests to the manager. Cheap to clone; the manager shuts down when the
@@ -135,9 +138,10 @@ pub fn start(config: ManagerConfig) -> Result<ManagerHandle, ManagerError> {
         })?
     };
     drop(disk_event_tx);
-    let control_plane = ControlPlane::start(&config.node, rand::random(), persisted, state)?;
+    let control_plane = ControlPlane::start(&config.node, rand::random(), persisted, state)?
+        .without_stacks(config.removed_stacks.clone());
     let (request_tx, request_rx) = mpsc::channel(REQUEST_QUEUE_LEN);
-    let (state_tx, state_rx) = watch::channel(Arc::new(control_plane.state().clone()));
+    let (state_tx, state_rx) = watch::channel(Arc::new(control_plane.state_to_publish()));
     let (assignments_tx, assignments_rx) = watch::channel(PublishedAssignments::default());
     let assignment_changes = Arc::new(AssignmentChanges::default());
     let (balancers_applied_tx, balancers_applied_rx) = watch::channel((0, 0));
@@ -164,7 +168,8 @@ pub fn start(config: ManagerConfig) -> Result<ManagerHandle, ManagerError> {
         disk_full: None,
         disk_failure: None,
     };
-    tasks::spawn(event_loop.run(request_rx, disk_event_rx, feedback_rx));
+    let running = tasks::spawn(event_loop.run(request_rx, disk_event_rx, feedback_rx));
+    tasks::spawn(exit_after_panic(running));
     Ok(ManagerHandle {
         request_tx,
         state_rx,
@@ -174,6 +179,17 @@ pub fn start(config: ManagerConfig) -> Result<ManagerHandle, ManagerError> {
         raft_status_rx,
         forwarder: None,
     })
+}
+
+/// Ends the process, so that its supervisor starts it again. Without the event loop, it would look alive and serve a
+/// state that never changes. Containers keep running.
+async fn exit_after_panic(event_loop: JoinHandle<()>) {
+    if event_loop.await.is_err_and(|error| error.is_panic()) {
+        tracing::error!(
+            "the control plane has crashed: exiting; if a stack causes this, start the managers with `--remove-stack`"
+        );
+        std::process::exit(PANIC_EXIT_CODE);
+    }
 }
 
 /// Makes this node the only manager of its cluster, using the state on its disk. Use this when the
@@ -590,9 +606,9 @@ impl EventLoop {
 
     /// Publishes the state and then sends the replies, so that clients read their own writes.
     fn publish(&mut self) {
-        let state = self.control_plane.state();
-        if self.state_tx.borrow().version != state.version {
-            self.state_tx.send_replace(Arc::new(state.clone()));
+        if self.state_tx.borrow().version != self.control_plane.state().version {
+            let state = self.control_plane.state_to_publish();
+            self.state_tx.send_replace(Arc::new(state));
             // Publish even without new assignments, because the old ones keep the previous state in
             // memory.
             self.publish_assignments();

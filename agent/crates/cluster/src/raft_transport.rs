@@ -36,8 +36,9 @@ use crate::peer::{
     caller_address, refuse,
 };
 
-/// Message size limit. A message holds at most 1 MiB of entries, but a single entry may be larger.
-const MAX_MESSAGE_BYTES: usize = 64 << 20;
+/// Message size limit. A message holds at most 1 MiB of entries, but a single entry may be as large as
+/// the log accepts.
+const MAX_MESSAGE_BYTES: usize = 256 << 20;
 /// Snapshot size limit. The state for a million tasks is a few hundred megabytes.
 const MAX_SNAPSHOT_BYTES: usize = 1 << 30;
 /// A message that takes longer would arrive too late to be useful.

@@ -140,6 +140,10 @@ impl LinuxHost {
 
     /// Writes the bundle. Called again before the start of a container that joins another one's namespaces.
     pub(super) async fn write_bundle(&self, run: &Run, image: &Image) -> Result<(), OpError> {
+        if let Some(reason) = run.task.refusal.clone() {
+            let exit_code = Some(125);
+            return Err(OpError { reason, exit_code });
+        }
         let run = &self.complete(run);
         let (drivers, spec, id) = (&self.drivers, &run.task.spec, &run.task.container);
         let _guards = Vec::from_iter(spec.named_volumes().map(|name| drivers.volumes.guard(name)));

@@ -59,6 +59,7 @@ pub struct DaemonOptions {
     pub pidfile: Option<PathBuf>,
     pub listen_addr: Option<String>,
     pub advertise_addr: Option<String>,
+    pub removed_stacks: Vec<String>,
     /// The names of the options that override a value of the settings file.
     pub overridden: Vec<&'static str>,
 }

@@ -145,6 +145,9 @@ pub struct AssignedTask {
     /// have newer data.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_held: bool,
+    /// Why the container must not start. The node fails it with this reason.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refusal: Option<String>,
     #[serde(default, skip_serializing_if = "Autonomy::is_full")]
     pub autonomy: Autonomy,
     /// The services in the same stack that the container depends on. On host shutdown, it is

@@ -11,20 +11,32 @@
 //! | secrets and configs with `template_driver` | all | prevents the container from starting |
 //! | host name, environment and mounts | all but `env`, `secret` and `config` | is left unchanged: programs have their own templates |
 //!
+//! Managers expand templates, so each has a [budget](crate::template_budget) in proportion to its length and to the data
+//! that it can read. The cost of a stack is therefore known before anything is expanded.
+//!
 //! Source: swarmkit `template/context.go` and `template/expand.go`.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use gotmpl::{FuncMap, Template, TemplateError, Value, ValueFunc};
+use gotmpl::{FuncMap, TemplateError, Value, ValueFunc};
 use serde::Serialize;
 use thiserror::Error;
 
-use crate::go_template::{self, Mistake};
+use crate::go_template;
+use crate::template_budget::{self, ExecutionError, OverBudget};
 
 /// The only value of `template_driver`.
 pub const DRIVER: &str = "golang";
+
+/// What even the shortest template may expand to, in a definition and in a secret or config.
+const MIN_STRING_BUDGET: usize = 2 << 10;
+const MIN_FILE_BUDGET: usize = 32 << 10;
+/// What each byte of a template may expand to.
+const GROWTH: usize = 4;
+/// What a label or a variable adds to the budget, apart from its text.
+const ENTRY_BYTES: usize = 32;
 
 /// The container data available to templates.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -75,13 +87,13 @@ pub struct TaskData {
 
 impl ContainerData {
     /// Returns a placeholder container, used to find errors before a real one exists.
-    fn sample() -> Self {
+    pub fn sample(labels: BTreeMap<String, String>) -> Self {
         let text = || "1".to_owned();
         Self {
             service: ServiceData {
                 id: text(),
                 name: text(),
-                labels: BTreeMap::new(),
+                labels,
             },
             node: Some(NodeData {
                 id: text(),
@@ -106,8 +118,8 @@ pub struct TemplateInputs {
     pub container: ContainerData,
     pub environment: BTreeMap<String, String>,
     /// Contents by the names that the service gives them.
-    pub secrets: BTreeMap<String, Vec<u8>>,
-    pub configs: BTreeMap<String, Vec<u8>>,
+    pub secrets: BTreeMap<String, Arc<[u8]>>,
+    pub configs: BTreeMap<String, Arc<[u8]>>,
 }
 
 /// A template that cannot be parsed or rendered.
@@ -115,10 +127,49 @@ pub struct TemplateInputs {
 pub enum ContentTemplateError {
     #[error("it is not valid UTF-8")]
     NotText,
-    #[error("line {line}: {message}")]
-    Syntax { line: usize, message: String },
     #[error(transparent)]
-    Render(#[from] TemplateError),
+    Execution(#[from] ExecutionError),
+}
+
+impl ContentTemplateError {
+    /// Returns the limit that the template exceeds, if that is the error.
+    pub fn over_budget(&self) -> Option<OverBudget> {
+        match self {
+            Self::Execution(ExecutionError::OverBudget(limit)) => Some(*limit),
+            Self::NotText | Self::Execution(_) => None,
+        }
+    }
+}
+
+impl TemplateInputs {
+    /// Returns the size of everything that a template can read.
+    pub fn bytes(&self) -> usize {
+        // A file has several names, but only one full path.
+        let files =
+            (self.secrets.iter().chain(&self.configs)).filter(|(name, _)| name.starts_with('/'));
+        let files = files.map(|(_, content)| content.len());
+        bytes_of(&self.container.service.labels)
+            + bytes_of(&self.environment)
+            + files.sum::<usize>()
+    }
+}
+
+/// Returns the size of labels or variables, as far as budgets are concerned.
+pub fn bytes_of(entries: &BTreeMap<String, String>) -> usize {
+    let sizes = entries
+        .iter()
+        .map(|(key, value)| ENTRY_BYTES + key.len() + value.len());
+    sizes.sum()
+}
+
+/// Returns the most bytes that a string in a definition may expand to, given the size of its service's labels.
+pub fn string_budget(text: &str, label_bytes: usize) -> usize {
+    MIN_STRING_BUDGET + GROWTH * text.len() + label_bytes
+}
+
+/// Returns the most bytes that a secret or config may expand to, given the size of its inputs.
+pub fn file_budget(content: &[u8], input_bytes: usize) -> usize {
+    MIN_FILE_BUDGET + GROWTH * content.len() + input_bytes
 }
 
 /// Parses the template of a secret or config, and returns its first mistake.
@@ -127,7 +178,8 @@ pub enum ContentTemplateError {
 ///
 /// Returns [`ContentTemplateError`] with the place of the mistake, or the reason why the content is no template.
 pub fn check(content: &[u8]) -> Result<(), ContentTemplateError> {
-    parse(text(content)?, file_functions(&TemplateInputs::default())).map(drop)
+    template_budget::parse(text(content)?, file_functions(&TemplateInputs::default()))?;
+    Ok(())
 }
 
 /// Renders a secret or config for one container.
@@ -136,8 +188,14 @@ pub fn check(content: &[u8]) -> Result<(), ContentTemplateError> {
 ///
 /// Returns [`ContentTemplateError`] if the template is wrong, or names a field or a file that the container does not have.
 pub fn render(content: &[u8], inputs: &TemplateInputs) -> Result<Vec<u8>, ContentTemplateError> {
-    let template = parse(text(content)?, file_functions(inputs))?;
-    execute(&template, &inputs.container).map(String::into_bytes)
+    let budget = file_budget(content, inputs.bytes());
+    let rendered = execute(
+        text(content)?,
+        file_functions(inputs),
+        &inputs.container,
+        budget,
+    );
+    rendered.map(String::into_bytes)
 }
 
 /// Returns whether a string in a container's definition is a Swarm template: it refers to the
@@ -155,14 +213,23 @@ fn names_container(text: &str) -> bool {
 
 /// Expands a string in a container's definition. A string that is not a Swarm template is returned
 /// unchanged.
-pub fn fill<'a>(text: &'a str, container: &ContainerData) -> Cow<'a, str> {
+///
+/// # Errors
+///
+/// Returns the limit that the template exceeds.
+pub fn try_fill<'a>(text: &'a str, container: &ContainerData) -> Result<Cow<'a, str>, OverBudget> {
     if !is_template(text) {
-        return Cow::Borrowed(text);
+        return Ok(Cow::Borrowed(text));
     }
-    match parse(text, functions()).and_then(|template| execute(&template, container)) {
-        Ok(filled) => Cow::Owned(filled),
-        Err(_) => Cow::Borrowed(text),
+    match expand(text, container) {
+        Ok(filled) => Ok(Cow::Owned(filled)),
+        Err(error) => error.over_budget().map_or(Ok(Cow::Borrowed(text)), Err),
     }
+}
+
+/// Like [`try_fill`], but leaves a template that exceeds its budget unchanged. Its container is never started.
+pub fn fill<'a>(text: &'a str, container: &ContainerData) -> Cow<'a, str> {
+    try_fill(text, container).unwrap_or(Cow::Borrowed(text))
 }
 
 /// Expands a string with the data of a placeholder container.
@@ -171,7 +238,7 @@ pub fn fill<'a>(text: &'a str, container: &ContainerData) -> Cow<'a, str> {
 ///
 /// Returns the error in the template.
 pub fn fill_sample(text: &str) -> Result<String, ContentTemplateError> {
-    execute(&parse(text, functions())?, &ContainerData::sample())
+    expand(text, &ContainerData::sample(BTreeMap::new()))
 }
 
 /// Returns whether the template can expand to this string for some container.
@@ -191,20 +258,27 @@ pub fn mistake(text: &str) -> Option<String> {
     let is_meant =
         text.contains("{{") && names_container(text) && !text.contains(".Service.Labels");
     let error = is_meant.then(|| fill_sample(text))?.err()?;
-    Some(error.to_string())
+    // That one is not left unchanged: a manager refuses it.
+    error.over_budget().is_none().then(|| error.to_string())
 }
 
 fn text(content: &[u8]) -> Result<&str, ContentTemplateError> {
     std::str::from_utf8(content).map_err(|_| ContentTemplateError::NotText)
 }
 
-fn parse(text: &str, functions: FuncMap) -> Result<Template, ContentTemplateError> {
-    let template = go_template::parse("", text, functions);
-    template.map_err(|Mistake { line, message }| ContentTemplateError::Syntax { line, message })
+fn expand(text: &str, container: &ContainerData) -> Result<String, ContentTemplateError> {
+    let budget = string_budget(text, bytes_of(&container.service.labels));
+    execute(text, functions(), container, budget)
 }
 
-fn execute(template: &Template, container: &ContainerData) -> Result<String, ContentTemplateError> {
-    Ok(template.execute_to_string(&gotmpl::to_value(container)?)?)
+fn execute(
+    text: &str,
+    functions: FuncMap,
+    container: &ContainerData,
+    budget: usize,
+) -> Result<String, ContentTemplateError> {
+    let data = gotmpl::to_value(container).map_err(ExecutionError::from)?;
+    Ok(template_budget::execute(text, functions, &data, budget)?)
 }
 
 /// Returns the template functions: Swarm's `join`, whose first argument is the separator, and Go's
@@ -237,7 +311,7 @@ fn file_functions(inputs: &TemplateInputs) -> FuncMap {
     functions
 }
 
-fn file(kind: &'static str, contents: &BTreeMap<String, Vec<u8>>) -> ValueFunc {
+fn file(kind: &'static str, contents: &BTreeMap<String, Arc<[u8]>>) -> ValueFunc {
     let contents = contents.clone();
     Arc::new(move |args| {
         let name = argument(args)?;
@@ -281,7 +355,7 @@ mod tests {
         let inputs = TemplateInputs {
             container: container(),
             environment: BTreeMap::from([("LEVEL".to_owned(), "debug".to_owned())]),
-            secrets: BTreeMap::from([("password".to_owned(), b"hidden".to_vec())]),
+            secrets: BTreeMap::from([("password".to_owned(), b"hidden".as_slice().into())]),
             configs: BTreeMap::new(),
         };
         let rendered = match render(template.as_bytes(), &inputs) {
@@ -348,5 +422,20 @@ mod tests {
         check("see .Task.Foo", None);
         check("{{.Task.Foo}}", Some("map has no entry for key: Foo"));
         check("{{.Task.Slot", Some("line 1: unclosed action"));
+    }
+
+    #[test]
+    fn the_budget_grows_with_the_data_that_a_template_can_read() {
+        let mut container = container();
+        let labels = (0..500).map(|number| (format!("label-{number}"), "value".to_owned()));
+        container.service.labels.extend(labels);
+        let all = "{{range $key, $value := .Service.Labels}}{{$key}}={{$value}},{{end}}";
+        assert!(try_fill(all, &container).unwrap().ends_with("tier=front,"));
+        let repeated = "{{range 9}}{{$.Service.Labels}}{{end}}";
+        assert!(try_fill(repeated, &container).is_err());
+        // It is refused, and not merely warned about.
+        let long = "{{range 5000}}x{{end}}{{.Task.Slot}}";
+        assert!(fill_sample(long).unwrap_err().over_budget().is_some());
+        assert_eq!(mistake(long), None);
     }
 }

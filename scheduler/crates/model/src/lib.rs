@@ -69,6 +69,7 @@ pub mod stack;
 pub mod task;
 pub mod task_history;
 pub mod task_report;
+pub mod template_budget;
 pub mod time;
 pub mod ui_access;
 pub mod update_order;

@@ -13,6 +13,10 @@ use gotmpl::{FuncMap, TemplateError, Value, ValueFunc};
 use serde::{Deserialize, Serialize};
 
 use crate::go_template;
+use crate::template_budget::{self, ExecutionError};
+
+/// The node's own process expands the tag, and every message repeats it.
+const MAX_TAG_BYTES: usize = 16 << 10;
 
 /// The receiver of a container's output.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -207,11 +211,12 @@ pub fn tag(options: &Options, values: &TagValues<'_>) -> Result<String, LogOptio
         container_labels: &values.labels,
     };
     option(options, "tag", "{{.ID}}", |text| {
-        let template =
-            go_template::parse("tag", text, tag_functions()).map_err(|mistake| mistake.message)?;
-        gotmpl::to_value(&fields)
-            .and_then(|data| template.execute_to_string(&data))
-            .map_err(|error| error.to_string())
+        let data = gotmpl::to_value(&fields).map_err(|error| error.to_string())?;
+        let tag = template_budget::execute(text, tag_functions(), &data, MAX_TAG_BYTES);
+        tag.map_err(|error| match error {
+            ExecutionError::Syntax(mistake) => mistake.message,
+            ExecutionError::Failed(_) | ExecutionError::OverBudget(_) => error.to_string(),
+        })
     })
 }
 

@@ -111,3 +111,12 @@ async fn only_docker_endpoints_ignore_the_case_of_field_names() {
     let mut request = post("/exec/1/start", r#"{"tty":true}input"#);
     assert!(request.first_json::<ExecStart>().await.unwrap().tty);
 }
+
+#[test]
+fn values_are_counted_outside_of_strings() {
+    let list = |item: &str, count| format!("[{}0]", format!("{item},").repeat(count));
+    let check = |json: String| super::has_too_many_values(json.as_bytes());
+    assert!(check(list("{}", super::MAX_COLLECTIONS)));
+    assert!(check(list(r#""\\""#, super::MAX_STRINGS + 1)));
+    assert!(!check(list(r#""\"{[""#, super::MAX_COLLECTIONS)));
+}

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use scheduler::control_plane::CommandError;
 use scheduler::control_plane::command::{Command, DeployOptions, ExpectedService, Orphans, Reply};
 use scheduler::control_plane::host_binding::bind_ports;
+use scheduler::control_plane::{CommandError, check_limits};
 use scheduler::plan;
 use scheduler::state::State;
 use wharfie_api_types::x::stack::{Accepted, DeployRequest};
@@ -75,6 +75,7 @@ impl Prepared {
             unbuilt,
         } = request.json_exact().await?;
         check_name(&stack, name)?;
+        check_limits(&context.state(), &stack, &options)?;
         super::durations::check(&(&stack.services, &stack.volumes, &options, &pull))?;
         let logins = login::parse(registry_auth.as_deref())?;
         let file_policies = FilePolicies::replace(&mut stack, pull, &built);

@@ -1,5 +1,6 @@
 //! The settings with which a manager starts.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -17,6 +18,8 @@ pub struct ManagerConfig {
     /// The key that encrypts the log and snapshot.
     pub key: NodeKey,
     pub start_mode: StartMode,
+    /// Stacks that the manager must not evaluate, and removes when it leads.
+    pub removed_stacks: BTreeSet<String>,
     /// `None` on a standalone host.
     pub transport: Option<Arc<dyn RaftTransport>>,
 }

@@ -16,6 +16,7 @@ fn config(dir: &Path) -> ManagerConfig {
         dir: dir.to_owned(),
         node: node(),
         key: NodeKey::for_tests(),
+        removed_stacks: Default::default(),
         start_mode: StartMode::NewCluster,
         transport: None,
     }

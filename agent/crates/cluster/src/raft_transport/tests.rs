@@ -25,6 +25,7 @@ async fn manager_that_knows(
         dir: dir.to_owned(),
         node: node.clone(),
         key: wharfie_sys::encryption::NodeKey::for_tests(),
+        removed_stacks: Default::default(),
         start_mode: StartMode::NewCluster,
         transport: None,
     })

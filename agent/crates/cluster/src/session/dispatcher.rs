@@ -435,6 +435,7 @@ mod tests {
             dir: dir.path().to_owned(),
             node: node.clone(),
             key: NodeKey::for_tests(),
+            removed_stacks: Default::default(),
             start_mode: StartMode::NewCluster,
             transport: None,
         })

@@ -34,6 +34,7 @@ pub fn task(id: &str, desired: DesiredState) -> AssignedTask {
         has_network_sidecars: false,
         had_anonymous_volumes: false,
         is_held: false,
+        refusal: None,
         autonomy: Default::default(),
         depends_on: Vec::new(),
         is_standalone: false,

@@ -55,6 +55,9 @@ pub(crate) struct Args {
     /// Advertised address; overrides the address given to `cluster init` or `join`
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) advertise_addr: Option<String>,
+    /// Remove a stack that keeps the managers from running, except for its volumes; may be repeated
+    #[arg(long = "remove-stack", value_name = "STACK")]
+    pub(crate) removed_stacks: Vec<String>,
     /// Enable insecure registry communication with HOST or HOST:PORT; may be repeated
     #[arg(long = "insecure-registry", value_name = "REGISTRY")]
     pub(crate) insecure_registries: Vec<String>,
@@ -209,6 +212,7 @@ impl Args {
             pidfile: self.pidfile,
             listen_addr: self.listen_addr,
             advertise_addr: self.advertise_addr,
+            removed_stacks: self.removed_stacks,
             overridden,
         })
     }

@@ -24,6 +24,7 @@ async fn manager(dir: &Path) -> ManagerHandle {
         dir: dir.to_owned(),
         node: node(),
         key: wharfie_sys::encryption::NodeKey::for_tests(),
+        removed_stacks: Default::default(),
         start_mode: StartMode::NewCluster,
         transport: None,
     })
