@@ -38,6 +38,7 @@ mod reschedule;
 mod schedule;
 mod services;
 mod stop;
+mod unclean_stops;
 pub mod volume_copies;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -136,6 +137,10 @@ pub fn observe(draft: &mut Draft<'_>, node: &NodeId, report: &Report) {
     data::abandoned::observe(draft, node, &report.abandoned_volumes);
     if let Some(epoch) = report.inventory_epoch {
         data::awaited::observe(draft, node, epoch, &report.data_in_use);
+    }
+    // Before the tasks: a problem counts only while its task is stopping.
+    for (task, problem) in &report.stop_problems {
+        unclean_stops::record(draft, node, task, problem);
     }
     for (id, status) in &report.tasks {
         let Some(task) = draft.state().tasks.get(id) else {

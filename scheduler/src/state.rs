@@ -43,6 +43,7 @@ use wharfie_model::task::{Task, TaskState, TaskStatus};
 use wharfie_model::task_history::TaskHistory;
 use wharfie_model::time::Timestamp;
 use wharfie_model::ui_access::UiAccess;
+use wharfie_model::unclean_stop::UncleanStop;
 use wharfie_model::volume::Volume;
 
 use self::index::Index;
@@ -57,6 +58,9 @@ pub use shared_map::SharedMap;
 /// Maximum number of cached replies. A retried command gets its cached reply instead of being
 /// executed again.
 const MAX_REMEMBERED_ANSWERS: usize = 512;
+
+/// Maximum number of unclean stops. They only have to outlast the command that waits for them.
+const MAX_UNCLEAN_STOPS: usize = 1000;
 
 /// The id of one client request. A command that is sent twice with the same id is executed once.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -92,6 +96,9 @@ pub struct State {
     pub tasks: Table<TaskId, Task>,
     /// Only for services that have former tasks.
     pub task_histories: Table<ServiceId, TaskHistory>,
+    /// The latest ones, oldest first.
+    #[serde(skip_serializing_if = "VecDeque::is_empty")]
+    pub unclean_stops: Arc<VecDeque<Arc<UncleanStop>>>,
     pub networks: Table<NetworkId, Network>,
     pub address_cursors: Arc<BTreeMap<NetworkId, IpAddr>>,
     pub volumes: Table<String, Volume>,
@@ -434,6 +441,11 @@ impl State {
                     task.stop = stop.clone().map(Box::new);
                 }
             }),
+            Change::AddUncleanStop(row) => {
+                let stops = Arc::make_mut(&mut self.unclean_stops);
+                stops.push_back(row.clone());
+                stops.drain(..stops.len().saturating_sub(MAX_UNCLEAN_STOPS));
+            }
             Change::ForgetContainer(id) => {
                 let runs: Vec<TaskId> = self.index.runs(id).cloned().collect();
                 for run in runs {

@@ -16,6 +16,7 @@ mod scaling;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use wharfie_model::data::Data;
@@ -42,6 +43,9 @@ use crate::{availability, reachability};
 
 /// Number of failures listed; more rarely help.
 pub const FAILURES: usize = 5;
+
+/// How long an unclean stop is listed.
+const RECENT: Duration = Duration::from_secs(24 * 3600);
 
 /// The explanation for one service; see the module header.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -218,6 +222,15 @@ fn unhealthy(state: &State, service: &Service) -> Vec<String> {
         .collect()
 }
 
+/// Describes the service's recent unclean stops, newest first. Autoscaling, a drain or a Git source may have caused
+/// them, with no command waiting.
+fn unclean_stops(state: &State, service: &Service) -> impl Iterator<Item = String> {
+    (state.unclean_stops.iter().rev())
+        .filter(|stop| stop.service == service.id && state.at.since(stop.at) < RECENT)
+        .take(FAILURES)
+        .map(ToString::to_string)
+}
+
 /// Returns the deduplicated warnings of all containers, plus warnings about certificates that
 /// cannot be obtained and about a rollback.
 fn warnings(state: &State, service: &Service) -> Vec<String> {
@@ -244,6 +257,7 @@ fn warnings(state: &State, service: &Service) -> Vec<String> {
         .cloned()
         .chain(certificates)
         .chain(rollback)
+        .chain(unclean_stops(state, service))
         .chain(service.failed_targets().filter_map(|(node, reason)| {
             let node = state.nodes.get(node)?.name();
             Some(format!(

@@ -122,7 +122,7 @@ fn up_shows_the_progress_until_all_services_run() {
      Container shop-web-1 Started
     "#);
     let requests = node.requests();
-    assert_eq!(requests.len(), 3, "{requests:?}");
+    assert_eq!(requests.len(), 4, "{requests:?}");
     assert!(
         requests[1].contains(r#""scale":{"web":1}"#),
         "{}",

@@ -248,6 +248,11 @@ fn a_project_of_another_engine_is_taken_over_with_a_plan_first() {
     // Another node stands in for Docker, since it has the same API.
     let docker = Host::new();
     up_with_data(&docker);
+    let stubborn = "--name stubborn --stop-timeout 1 --label com.docker.compose.project=app";
+    (docker.wharfie(&format!(
+        "container run -d {stubborn} --network none busybox:1.35 sleep 1000000"
+    )))
+    .succeeds();
     let host = Host::new();
     let engine = docker.socket();
     let migrate = ["migrate", "docker", "--docker-host", &engine, "app"];
@@ -256,7 +261,11 @@ fn a_project_of_another_engine_is_taken_over_with_a_plan_first() {
     assert_eq!(host.wharfie("volume ls -q").stdout, "");
     let migrate = [&migrate[..], &["--yes"]].concat();
     let migrated = host.wharfie_with(&migrate).succeeds();
-    migrated.says("wharfie -p app");
+    migrated
+        .says("wharfie -p app")
+        .says("stubborn was killed")
+        .never_says("app-db-1 was killed");
+    docker.wharfie("container rm stubborn").succeeds();
 
     let folder = host.project("app", STACK);
     fs::write(folder.with_file_name("word.txt"), "hush").unwrap();

@@ -140,7 +140,7 @@ fn docker_compose_containers_stop_before_their_dependencies() {
         fs::remove_file(path("order")).unwrap();
     };
     check(&|| drop(host.wharfie("-p app stop").succeeds()));
-    check(&|| stop_unit(&host, "stopping"));
+    check(&|| drop(stop_unit(&host, "stopping")));
     host.kill_agent();
     host.start_agent();
     peer.apply(&host, &file, "down");

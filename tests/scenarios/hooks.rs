@@ -4,7 +4,8 @@ use std::path::PathBuf;
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
-use crate::support::{Host, binary, eventually};
+use crate::support::cluster::Cluster;
+use crate::support::{Host, Ran, binary, eventually};
 use crate::swarm::docker;
 
 const DIARY: &str = "
@@ -225,8 +226,48 @@ services:
     host.compose("app", text, "up -d --wait --wait-timeout 2")
         .fails_with(1);
     host.compose("app", text, "ps -a").says("app-web-1");
-    host.compose("app", text, "down").succeeds();
+    let ran = host.compose("app", text, "down").fails_with(1);
+    ran.says("pre_stop command `sleep 1000000` timed out");
     host.leaves_nothing();
+}
+
+/// `slow` ignores its stop signal, and the hook of `quits` ends its own container.
+const UNCLEAN: &str = "
+x-common: &common {image: 'busybox:1.35', command: sleep 1000000, network_mode: none, environment: {V: VERSION}}
+services:
+  slow: {<<: *common, stop_grace_period: 300ms}
+  flush: {<<: *common, init: true, pre_stop: [{command: 'sh -c \"echo disk full; exit 3\"'}]}
+  quits: {<<: *common, init: true, pre_stop: [{command: 'sh -c \"kill 1; sleep 1000000\"'}]}
+";
+
+#[test]
+fn every_command_names_the_containers_that_it_has_not_stopped_cleanly() {
+    let cluster = Cluster::of(1, 1);
+    let host = cluster.host(0);
+    let run = |version, words| host.compose("app", &UNCLEAN.replace("VERSION", version), words);
+    let check = |ran: Ran, code| {
+        let named = |text| ran.stderr.matches(text).count();
+        let killed = named("app-slow-1 was killed at the end of its grace period (300ms)");
+        let hook = named("exited with code 3: disk full");
+        assert_eq!((ran.code, killed, hook), (code, 1, 1), "{ran}");
+        ran.never_says("app-quits-1 was");
+    };
+    let node = |words: &str| host.wharfie(&format!("node {words}"));
+    node("update --availability pause node0").succeeds();
+    run("1", "up -d").succeeds();
+    check(run("1", "restart"), 1);
+    check(run("2", "up -d"), 0);
+    check(run("2", "rollback"), 0);
+    run("1", "why slow").says("app-slow-1 was killed");
+    check(run("1", "stop"), 1);
+    run("1", "start").succeeds().never_says("warning");
+    check(host.wharfie("container restart app-slow-1 app-flush-1"), 1);
+    node("update --availability active node0").succeeds();
+    check(node("drain --wait node1"), 0);
+    check(run("1", "scale slow=0 flush=0"), 0);
+    run("1", "up -d").succeeds();
+    run("1", "restart -t 0").succeeds().never_says("warning");
+    check(run("1", "down"), 1);
 }
 
 /// The steps write into the volume that they share with their service.

@@ -5,11 +5,11 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
 use crate::support::cluster::{Cluster, secs};
-use crate::support::{Host, binary, eventually};
+use crate::support::{Host, Ran, binary, eventually};
 
 /// Runs the `ExecStop` command of the systemd unit, with a `systemctl` that reports this state of the system.
 #[track_caller]
-pub(crate) fn stop_unit(host: &Host, system_state: &str) {
+pub(crate) fn stop_unit(host: &Host, system_state: &str) -> Ran {
     let unit = host.wharfie("agent install --print").succeeds().stdout;
     let command = unit.lines().find_map(|line| line.strip_prefix("ExecStop="));
     let command = command.expect("the unit has a step for the shutdown");
@@ -20,7 +20,7 @@ pub(crate) fn stop_unit(host: &Host, system_state: &str) {
     fs::set_permissions(&systemctl, fs::Permissions::from_mode(0o755)).unwrap();
     let (programs, run) = (programs.display(), host.path("run"));
     let environment = format!("PATH={programs}:$PATH WHARFIE_EXEC_ROOT={}", run.display());
-    host.shell(&format!("{environment} {command}")).succeeds();
+    host.shell(&format!("{environment} {command}")).succeeds()
 }
 
 const ORDERED: &str = r#"
@@ -78,7 +78,9 @@ fn a_reboot_stops_containers_in_order_and_a_restart_of_the_service_stops_none() 
     stop_unit(&host, "running");
     assert!(!out.join("log").exists());
 
-    stop_unit(&host, "stopping");
+    let ran = stop_unit(&host, "stopping");
+    ran.says("app-stubborn-1 was killed at the end of its grace period (1s)")
+        .never_says("app-app-1");
     let log = fs::read_to_string(out.join("log")).unwrap();
     assert_eq!(log, "pre_stop\napp got TERM\ndb got INT\n");
 

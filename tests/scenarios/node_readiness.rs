@@ -93,5 +93,5 @@ fn a_node_is_not_ready_before_a_drain_or_a_shutdown_but_stays_ready_without_a_qu
     cluster.start(0);
     cluster.wait_until_ready();
     let worker = cluster.host(1);
-    check_warns_first(&cluster, 1, || stop_unit(worker, "stopping"));
+    check_warns_first(&cluster, 1, || drop(stop_unit(worker, "stopping")));
 }

@@ -274,6 +274,7 @@ fn merge(all: &mut Report, new: Report) {
             all.removed_volumes.push(volume);
         }
     }
+    all.stop_problems.extend(new.stop_problems);
     all.volumes = new.volumes.or(all.volumes.take());
     all.balancers_applied = new.balancers_applied.or(all.balancers_applied);
     for restart in new.offline_restarts {

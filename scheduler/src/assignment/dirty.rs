@@ -122,6 +122,7 @@ impl DirtyNodes {
             | Change::SetAddressCursor(..)
             | Change::SetSource(_)
             | Change::RemoveSource(_)
+            | Change::AddUncleanStop(_)
             | Change::SetAlerts(_)
             | Change::SetDeployment(_)
             | Change::RemoveDeployment(_)

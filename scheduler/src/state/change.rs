@@ -24,6 +24,7 @@ use wharfie_model::stack::StackRecord;
 use wharfie_model::task::{DesiredState, StopRequest, Task, TaskStatus};
 use wharfie_model::time::Timestamp;
 use wharfie_model::ui_access::UiAccess;
+use wharfie_model::unclean_stop::UncleanStop;
 use wharfie_model::volume::Volume;
 
 use super::RequestId;
@@ -97,4 +98,6 @@ pub enum Change {
     Desire(TaskId, DesiredState, Option<StopRequest>),
     /// Removes the container with all its tasks.
     ForgetContainer(ContainerId),
+    /// Also drops the oldest one beyond the limit.
+    AddUncleanStop(Arc<UncleanStop>),
 }

@@ -59,6 +59,9 @@ pub(super) fn table() -> Table<(), Probe> {
             row("Count restarts of another node's task", "no", Report("offline_restarts", |site| {
                 json!([{ "task": task(site, "web"), "tally": { "restarts": 7, "failures": 7 } }])
             })),
+            row("Report a failed stop of another node's task", "no", Report("stop_problems", |site| {
+                json!([[task(site, "web"), { "hook_failed": { "reason": "forged" } }]])
+            })),
             row("Declare another node's container removed", "no", Report("removed_containers", |site| {
                 json!([site.get("/containers/app-web-1/json")["Id"]])
             })),

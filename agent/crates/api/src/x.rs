@@ -37,6 +37,7 @@ mod scoped;
 pub(crate) mod sources;
 mod stack_actions;
 pub(crate) mod ui_tokens;
+mod unclean_stops;
 pub(crate) mod volumes;
 mod wake;
 mod watch;
@@ -51,14 +52,14 @@ use super::Context;
 use super::docker::lookup;
 use super::docker::phase::Phase;
 use super::error::EngineError;
-use crate::endpoint::body::{Empty, Json};
+use crate::endpoint::body::Json;
 use crate::response::ApiResult;
 
 /// `POST /x/host/shutdown`
-async fn shut_down_host(context: &Context) -> ApiResult<Empty> {
+async fn shut_down_host(context: &Context) -> ApiResult<Json<Vec<String>>> {
     context.host_shutdown.requested.cancel();
     context.host_shutdown.stopped.cancelled().await;
-    Ok(Empty)
+    Ok(Json(context.host_shutdown.problem_tx.borrow().clone()))
 }
 
 /// `GET /x/stacks/{name}/why/{service}`

@@ -12,6 +12,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use tokio::time::{Instant, timeout_at};
 use tracing::warn;
 use wharfie_model::container::Hook;
 use wharfie_model::id::ContainerId;
@@ -19,11 +20,12 @@ use wharfie_model::task::DesiredState;
 use wharfie_node::host::{Hooks, OpError, Run};
 use wharfie_runtime::{Containers, ExecRequest};
 
-use super::LinuxHost;
 use super::probe::run_inside;
+use super::{LinuxHost, has_namespaces};
 
 /// The file with the id of the task whose `post_start` commands have all run.
 const MARKER: &str = "post_start";
+const TIMED_OUT: &str = "timed out";
 
 impl LinuxHost {
     /// Runs the `post_start` commands, and waits for the container's [ports](crate::readiness).
@@ -45,30 +47,35 @@ impl LinuxHost {
         Ok(())
     }
 
-    /// Runs the `pre_stop` commands, for at most `limit` altogether. A failed command prevents neither the
-    /// others nor the stop.
-    pub(super) async fn pre_stop(&self, run: &Run, limit: Option<Duration>) {
-        let id = &run.task.container;
+    /// Runs the `pre_stop` commands, for at most `limit` altogether. A failed command does not prevent the others.
+    ///
+    /// # Errors
+    ///
+    /// Names the first command that failed or timed out.
+    pub(super) async fn pre_stop(&self, run: &Run, limit: Option<Duration>) -> Result<(), OpError> {
+        let (containers, id) = (&self.drivers.containers, &run.task.container);
         // A stop that the node has decided on is forgotten if the agent dies, so the container may run on.
         let is_resumed = run.task.desired != DesiredState::Running;
-        let all = async {
-            for (number, hook) in (0..).zip(&run.task.spec.pre_stop) {
-                let number = is_resumed.then_some(number);
-                let containers = &self.drivers.containers;
-                if let Err(error) = run_hook(containers, id, "pre_stop", number, hook, limit).await
-                {
-                    warn!(%error, "a pre_stop command failed; stopping the container anyway");
-                }
+        let deadline = limit.and_then(|limit| Instant::now().checked_add(limit));
+        let mut result = Ok(());
+        for (number, hook) in (0..).zip(&run.task.spec.pre_stop) {
+            let number = is_resumed.then_some(number);
+            let running = run_hook(containers, id, "pre_stop", number, hook, limit);
+            let ended = match deadline {
+                Some(deadline) => timeout_at(deadline, running).await,
+                None => Ok(running.await),
+            };
+            let Ok(ended) = ended else {
+                return result.and(Err(failure("pre_stop", hook, TIMED_OUT)));
+            };
+            // A command such as `redis-cli shutdown` ends the container, and is killed along with it.
+            let pid = self.running().get(id).map(|container| container.pid);
+            if pid.is_some_and(|pid| !has_namespaces(pid)) {
+                break;
             }
-        };
-        match limit {
-            None => all.await,
-            Some(limit) => {
-                if tokio::time::timeout(limit, all).await.is_err() {
-                    warn!("pre_stop timed out; stopping the container now");
-                }
-            }
+            result = result.and(ended);
         }
+        result
     }
 
     /// Returns the hook state of an adopted container.
@@ -106,10 +113,10 @@ pub async fn run_hook(
         ..request(hook)
     };
     let (ended, output) = run_inside(containers, id, request, limit).await;
-    let failure = match ended {
+    let outcome = match ended {
         Ok(Some(0)) => return Ok(()),
         Ok(Some(code)) => format!("exited with code {code}"),
-        Ok(None) => "timed out".to_owned(),
+        Ok(None) => TIMED_OUT.to_owned(),
         Err(error) => error.to_string(),
     };
     let output = String::from_utf8_lossy(&output);
@@ -117,13 +124,14 @@ pub async fn run_hook(
         .find(|line| !line.is_empty())
         .map(|line| format!(": {line}"))
         .unwrap_or_default();
-    Err(OpError {
-        reason: format!(
-            "{kind} command `{}` {failure}{last_line}",
-            hook.command.join(" ")
-        ),
+    Err(failure(kind, hook, &(outcome + &last_line)))
+}
+
+fn failure(kind: &str, hook: &Hook, outcome: &str) -> OpError {
+    OpError {
+        reason: format!("{kind} command `{}` {outcome}", hook.command.join(" ")),
         exit_code: None,
-    })
+    }
 }
 
 fn request(hook: &Hook) -> ExecRequest {

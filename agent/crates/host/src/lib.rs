@@ -423,7 +423,7 @@ impl Host for LinuxHost {
                     .containers
                     .unpause_for_stop(&run.task.container)
                     .await;
-                self.pre_stop(run, *limit).await;
+                self.pre_stop(run, *limit).await?;
             }
             Op::Drain { container, limit } => self.drain(container, *limit).await,
             Op::Signal { container, signal } => self.signal(container, signal.as_deref()).await?,

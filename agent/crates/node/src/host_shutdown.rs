@@ -11,6 +11,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use wharfie_model::assignment::{AssignedTask, Assignment};
 use wharfie_model::id::ContainerId;
@@ -30,6 +31,8 @@ pub struct HostShutdown {
     /// The node loop stops the remaining containers.
     pub stopping: CancellationToken,
     pub stopped: CancellationToken,
+    /// Describes the unclean stops since the request, for the command that waits.
+    pub problem_tx: watch::Sender<Vec<String>>,
 }
 
 impl<H: Host> NodeLoop<H> {

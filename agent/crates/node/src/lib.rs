@@ -47,6 +47,7 @@ mod offline_restart;
 mod operations;
 pub mod plan;
 mod reporter;
+mod stop_problems;
 pub mod task_status;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -74,6 +75,7 @@ use crate::plan::{AssignmentSource, Wanted, plan};
 pub use self::host_shutdown::HostShutdown;
 use self::offline_restart::{OfflineRestarter, RestartDecision};
 use self::operations::{FinishedOperation, InFlight, OperationBackoff};
+use self::stop_problems::StopProblems;
 
 /// Maximum number of concurrent operations. More would only contend in the kernel (mounts,
 /// netlink).
@@ -151,6 +153,7 @@ pub async fn run<H: Host>(
         data_in_use: BTreeSet::new(),
         backoffs: BTreeMap::new(),
         reported: BTreeMap::new(),
+        stop_problems: StopProblems::new(channels.host_shutdown.clone()),
         own_balancers: OwnBalancers::default(),
         offline_restarter: OfflineRestarter::new(last_known.offline_restarts),
         offline_restart_tx: channels.offline_restart_tx,
@@ -242,6 +245,7 @@ struct NodeLoop<H> {
     backoffs: BTreeMap<ObjectRef, OperationBackoff>,
     /// The last reported status of each task.
     reported: BTreeMap<TaskId, TaskStatus>,
+    stop_problems: StopProblems,
     own_balancers: OwnBalancers,
     offline_restarter: OfflineRestarter,
     offline_restart_tx: watch::Sender<OfflineRestarts>,
@@ -370,6 +374,7 @@ impl<H: Host> NodeLoop<H> {
             self.reported_epoch = None;
             self.own_balancers.reported = (0, 0);
             self.offline_restarter.report_all_again();
+            self.stop_problems.report_all_again();
         }
         if link == ManagerLink::Lost && self.manager_link != link {
             info!(
@@ -510,6 +515,11 @@ impl<H: Host> NodeLoop<H> {
                     // The process of a failed start exits later. Keep the original failure reason.
                     && (current.phase.is_alive() || current.phase == ContainerPhase::Prepared)
                 {
+                    if let Some(assigned) = self.wanted.as_ref().and_then(|it| it.task(&container))
+                        && let Some(problem) = task_status::kill(assigned, current, &exit)
+                    {
+                        self.stop_problems.add(task, &assigned.name, problem);
+                    }
                     current.phase = ContainerPhase::Ended(match &current.hooks {
                         Hooks::Failed(reason) => Exit {
                             error: Some(reason.clone()),

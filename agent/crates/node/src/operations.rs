@@ -14,6 +14,7 @@ use wharfie_model::id::{ContainerId, TaskId};
 use wharfie_model::run::Exit;
 use wharfie_model::task::DesiredState;
 use wharfie_model::time::Timestamp;
+use wharfie_model::unclean_stop::StopProblem;
 use wharfie_sys::tasks;
 
 use super::{NodeLoop, task_status};
@@ -375,7 +376,19 @@ impl<H: Host> NodeLoop<H> {
                 self.set_hooks(&run, Hooks::Failed(error.reason));
             }
             Op::Drain { container, .. } => self.end_draining(&container),
-            Op::PreStop { run, .. } => self.set_hooks(&run, Hooks::BeforeStop),
+            Op::PreStop { run, .. } => {
+                warn!(container = run.task.name, %error, "pre_stop hook failed: stopping container anyway");
+                // `run` may be the next task of the container already.
+                if let Some(task) = self.container_mut(object).and_then(|it| it.task.clone()) {
+                    let reason = error.reason;
+                    (self.stop_problems).add(
+                        task,
+                        &run.task.name,
+                        StopProblem::HookFailed { reason },
+                    );
+                }
+                self.set_hooks(&run, Hooks::BeforeStop);
+            }
             op => self.back_off(object, &op, error, self.clock.now()),
         }
     }

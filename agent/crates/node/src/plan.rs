@@ -669,7 +669,7 @@ pub fn waits_for(task: &AssignedTask, observed: &Observed) -> Option<String> {
 
 /// Returns how long a container has to stop. `None` means unlimited, like a negative number in
 /// Docker.
-fn stop_timeout(request: Option<&StopRequest>, grace: Duration) -> Option<Duration> {
+pub(crate) fn stop_timeout(request: Option<&StopRequest>, grace: Duration) -> Option<Duration> {
     match request.and_then(|request| request.grace_seconds) {
         Some(seconds) => u64::try_from(seconds).ok().map(Duration::from_secs),
         None => Some(grace),
@@ -683,7 +683,7 @@ pub(crate) fn is_kill(request: Option<&StopRequest>) -> bool {
     number == Some(libc::SIGKILL)
 }
 
-fn stop_grace(task: &AssignedTask) -> Duration {
+pub(crate) fn stop_grace(task: &AssignedTask) -> Duration {
     task.spec.stop_grace.unwrap_or(DEFAULT_STOP_GRACE)
 }
 

@@ -115,7 +115,8 @@ impl<H: Host> NodeLoop<H> {
             return None;
         }
         let mut report = self.report();
-        if self.wanted.is_some() {
+        if let Some(wanted) = &self.wanted {
+            report.stop_problems = self.stop_problems.take_unreported(&wanted.assignment);
             let OwnBalancers { applied, reported } = &mut self.own_balancers;
             if applied != reported {
                 report.balancers_applied = Some(*applied);

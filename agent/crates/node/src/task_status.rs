@@ -12,9 +12,10 @@ use wharfie_model::task::{
     DRAINING, DRAINING_IDLE, DesiredState, EXITING, Fault, TaskState, TaskStatus,
 };
 use wharfie_model::time::Timestamp;
+use wharfie_model::unclean_stop::StopProblem;
 
-use crate::host::{ContainerPhase, Hooks, HostContainer, Observed, Op};
-use crate::plan::waits_for;
+use crate::host::{ContainerPhase, Hooks, HostContainer, Observed, Op, StopStage};
+use crate::plan::{stop_grace, stop_timeout, waits_for};
 
 /// The in-flight operation on a task's container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -283,6 +284,14 @@ fn of_exit(task: &AssignedTask, own: &HostContainer, exit: &Exit) -> TaskStatus 
         finished_at: Some(exit.finished_at),
         ..TaskStatus::new(state, exit.finished_at, reason)
     }
+}
+
+/// Returns the problem if a container has exited because its grace period was over. A grace period of zero asks for a
+/// kill.
+pub(super) fn kill(task: &AssignedTask, own: &HostContainer, exit: &Exit) -> Option<StopProblem> {
+    let is_killed = own.stop.as_ref()?.by == StopStage::Kill && exit.code == 128 + libc::SIGKILL;
+    let grace_period = stop_timeout(task.stop.as_ref(), stop_grace(task))?;
+    (is_killed && !grace_period.is_zero()).then_some(StopProblem::Killed { grace_period })
 }
 
 /// Compares two statuses, ignoring their timestamps.

@@ -25,6 +25,7 @@ use crate::error::{CliError, CommandResult, INTERRUPTED};
 use crate::log::{LogQuery, LogReader};
 use crate::progress::{Intent, StatusDiff};
 use crate::project::{Context, OrphanSelection};
+use crate::unclean_stops::FailedHook;
 
 /// Number of log lines shown for a failed container.
 const LOG_TAIL_LINES: u64 = 10;
@@ -98,6 +99,9 @@ impl ServiceAction {
             return self.no_container(&project);
         };
         let before = converge::status(&client, &project).await?;
+        context
+            .stops
+            .watch_stack(&client, &before, FailedHook::Fails);
         names.check(&self.request.services, |name| {
             before.services.iter().any(|service| service.name == name)
         })?;

@@ -7,6 +7,7 @@
 //! | [`contexts`] | stores contexts, and decides which cluster a command goes to |
 //! | [`docker`], [`nodes`], [`download`] | requests that several commands send to the node |
 //! | [`plan`], [`deploy`], [`converge`], [`progress`] | previews a change, requests it, waits until it is done, shows its progress |
+//! | [`unclean_stops`] | names the containers that a command could not stop cleanly |
 //! | [`build`], [`docker_config`] | builds images, and stores registry logins |
 //! | [`backup`] | backup files |
 //! | [`hosts`] | sets up and upgrades hosts over ssh |
@@ -53,6 +54,7 @@ mod secret_commands;
 mod settings;
 mod systemd;
 mod tls;
+mod unclean_stops;
 mod volume_move;
 
 use std::ffi::OsString;
@@ -120,7 +122,8 @@ fn run(Cli { global, command }: Cli, mut runtime: Builder, daemon: &dyn Daemon) 
     let work: Pin<Box<dyn Future<Output = CommandResult>>> = Box::pin(async {
         let mut context = Context::new(global)?;
         context.can_start_node = daemon.is_available();
-        command.run(&context, daemon, Cli::command).await
+        let result = command.run(&context, daemon, Cli::command).await;
+        context.stops.finish(result).await
     });
     let outcome = runtime.block_on(work);
     // Do not wait for a thread that is still reading standard input.

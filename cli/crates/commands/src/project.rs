@@ -40,11 +40,13 @@ use crate::progress::Progress;
 use crate::secret_commands::SecretCommands;
 use crate::settings::{NodePaths, SOCKET};
 use crate::systemd;
+use crate::unclean_stops::StopReport;
 
 /// The context of every command: the global options and the environment.
 pub(crate) struct Context {
     pub(crate) global: Global,
     pub(crate) secret_commands: SecretCommands,
+    pub(crate) stops: StopReport,
     environment: BTreeMap<String, String>,
     directory: PathBuf,
     /// Whether this program contains the node.
@@ -213,6 +215,7 @@ impl Context {
         let mut context = Self {
             global,
             secret_commands: SecretCommands::default(),
+            stops: StopReport::default(),
             disk: Disk::new(BTreeMap::new(), Vec::new()),
             file_context: OnceLock::new(),
             destination: OnceLock::new(),

@@ -43,7 +43,6 @@ impl VolumeMover {
             }
             result => result?,
         }
-        running.warn_about_killed(client).await?;
         let failure = match running.wait_for_health(client).await? {
             Some(name) => format!("container {name} is not healthy"),
             None if running.warn_about_stopped(client).await? => {

@@ -72,5 +72,6 @@ pub mod task_report;
 pub mod template_budget;
 pub mod time;
 pub mod ui_access;
+pub mod unclean_stop;
 pub mod update_order;
 pub mod volume;

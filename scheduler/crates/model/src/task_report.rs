@@ -14,12 +14,16 @@ use crate::load::LoadReport;
 use crate::node_health::HostProblems;
 use crate::task::{Task, TaskStatus};
 use crate::time::Timestamp;
+use crate::unclean_stop::StopProblem;
 use crate::volume::VolumeSpec;
 
 /// The changes on a node since its last report; unchanged tasks may be repeated.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Report {
     pub tasks: Vec<(TaskId, TaskStatus)>,
+    /// A problem is reported no later than the end of its task.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stop_problems: Vec<(TaskId, StopProblem)>,
     /// Containers that the node has removed on request.
     pub removed_containers: Vec<ContainerId>,
     /// Volumes that the node has deleted on request, with their data.
@@ -99,6 +103,7 @@ pub struct RestartCount {
 impl Report {
     pub fn is_empty(&self) -> bool {
         self.tasks.is_empty()
+            && self.stop_problems.is_empty()
             && self.removed_containers.is_empty()
             && self.removed_volumes.is_empty()
             && self.volumes.is_none()

@@ -1,4 +1,4 @@
-//! The response of `GET /x/host/containers`: container details that only the container's host knows.
+//! What the Engine API does not tell about containers: details that only their hosts know, and unclean stops.
 
 use std::collections::BTreeMap;
 
@@ -6,6 +6,17 @@ use serde::{Deserialize, Serialize};
 use wharfie_model::container::{ContainerDefaults, Mount};
 use wharfie_model::execution::ExecutionParameters;
 use wharfie_model::task::ProbeResult;
+use wharfie_model::unclean_stop::UncleanStop;
+
+/// The response of `GET /x/unclean-stops`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct UncleanStops {
+    /// The revision of the state, for `since` in the next request.
+    pub revision: u64,
+    /// The stops after the revision `since`, oldest first. Empty without that parameter.
+    pub stops: Vec<UncleanStop>,
+}
 
 /// The details of a container that are not in the cluster's state.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

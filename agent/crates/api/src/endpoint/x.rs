@@ -16,7 +16,7 @@ use wharfie_api_types::x::cluster::{
     CaView, ClusterInfo, InitRequest, JoinRequest, JoinResponse, LeaveRequest, LockAnswer,
     LockRequest, Restored, RotateRequest, Tokens, TokensRequest,
 };
-use wharfie_api_types::x::container::ContainerDetails;
+use wharfie_api_types::x::container::{ContainerDetails, UncleanStops};
 use wharfie_api_types::x::event::HostEventLine;
 use wharfie_api_types::x::history::{HistoryAnswer, NodeSeries};
 use wharfie_api_types::x::host::{CopyPass, CopyReceipt, ImagePrefetch, NodeActivity, ReadRequest};
@@ -65,6 +65,10 @@ described_endpoints! {
         List = GET "/x/stacks",
             state: Response, node: Receiver, token: Allow, session: Deny, peer: Deny,
             request: Empty, response: Json<Vec<StackSummary>>;
+        /// Lists the containers that had to be killed, or whose `pre_stop` hook failed.
+        UncleanStops = GET "/x/unclean-stops",
+            state: None, node: Receiver, token: Deny, session: Deny, peer: Deny,
+            query: [since], request: Empty, response: Json<UncleanStops>;
         /// Creates or updates a stack.
         Deploy { name } = PUT "/x/stacks/{name}",
             state: Lookup, node: Receiver, token: Deny, session: Deny, peer: Deny,
@@ -589,9 +593,9 @@ described_endpoints! {
         RestoreSnapshots = POST "/x/host/snapshots/restore",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,
             request: Lines<RestoreStep>, response: Lines<Option<String>>;
-        /// Moves or stops this host's containers. The daemon exits soon after the response.
+        /// Moves or stops this host's containers, and describes the unclean stops. The daemon exits soon after the response.
         Shutdown = POST "/x/host/shutdown",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,
-            request: Empty, response: Empty;
+            request: Empty, response: Json<Vec<String>>;
     }
 }

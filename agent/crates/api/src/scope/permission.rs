@@ -33,6 +33,7 @@ pub(crate) fn of(endpoint: &Endpoint) -> Permission<'_> {
         Endpoint::System(SystemEndpoint::Ping | SystemEndpoint::PingHead) => Permission::Ping,
         Endpoint::System(SystemEndpoint::Version)
         | Endpoint::Volume(VolumeEndpoint::List)
+        | Endpoint::Stack(S::UncleanStops)
         | Endpoint::Data(
             DataEndpoint::Build
             | DataEndpoint::OpenBuildContext

@@ -29,6 +29,7 @@ pub(crate) async fn stack(
         |request, name, action| stack_actions::plan_action(&context, request, name, action);
     dispatch! { endpoint, request;
         E::List => super::list(&context),
+        E::UncleanStops => super::unclean_stops::list(&context, &request),
         E::Deploy { name } => deploy::deploy(&context, request, name).await,
         E::Status { name } => Ok(watch::status(&context, &request, name).await),
         E::Watch { name } => Ok(watch::watch(context.clone(), &request, name)),

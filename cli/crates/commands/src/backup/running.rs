@@ -1,12 +1,10 @@
-//! Warns about containers that were stopped to copy their volume, and were killed or have not restarted.
+//! Warns about containers that were stopped to copy their volume, and have not restarted.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use wharfie_api_types::docker::container::{ContainerSummary, Mount};
-use wharfie_api_types::docker::event::EventMessage;
-use wharfie_api_types::docker::system::SystemInfo;
-use wharfie_client::{Client, url};
+use wharfie_client::Client;
 use wharfie_output as output;
 
 use crate::error::CliError;
@@ -22,8 +20,6 @@ pub(crate) struct RunningBefore {
     ids: BTreeSet<String>,
     /// The subset of `ids` that has to pass its health checks afterward.
     healthy: BTreeSet<String>,
-    /// The node's time when they were listed.
-    at: String,
 }
 
 impl RunningBefore {
@@ -59,34 +55,7 @@ impl RunningBefore {
                 .filter(|it| it.status.contains("(healthy)") || it.state == "restarting"))
             .map(|it| it.id.clone())
             .collect(),
-            at: node_time(client).await?,
         })
-    }
-
-    /// Warns about the containers that have since been killed. Many programs save their data when they stop.
-    pub(crate) async fn warn_about_killed(&self, client: &Client) -> Result<(), CliError> {
-        if self.ids.is_empty() {
-            return Ok(());
-        }
-        let until = node_time(client).await?;
-        let filters = r#"{"event":["kill"]}"#;
-        let query = [("filters", filters), ("since", &self.at), ("until", &until)];
-        let mut events = client
-            .watch::<EventMessage>(&url("/events", &query))
-            .await?;
-        while let Some(EventMessage { actor, .. }) = events.next().await? {
-            let is_kill = actor
-                .attributes
-                .get("signal")
-                .is_some_and(|signal| signal == "9");
-            if is_kill && self.ids.contains(&actor.id) {
-                let name = actor.attributes.get("name").unwrap_or(&actor.id);
-                output::note(format!(
-                    "warning: container {name} was killed, so data that it had not yet written is missing from its volume and from the copy. If it needs more time to stop, increase its `stop_grace_period`."
-                ));
-            }
-        }
-        Ok(())
     }
 
     /// Waits until the containers have started, and those that were healthy have a result again.
@@ -137,8 +106,4 @@ impl RunningBefore {
         }
         Ok(containers.iter().any(|it| is_down(&it)))
     }
-}
-
-async fn node_time(client: &Client) -> Result<String, CliError> {
-    Ok(client.get::<SystemInfo>("/info").await?.system_time)
 }

@@ -31,6 +31,7 @@ use crate::docker;
 use crate::error::CliError;
 use crate::progress::{EventStatus, Intent, Progress, ProgressEvent, StatusDiff};
 use crate::project::{Context, OrphanSelection, ProjectNames, ServiceSelection};
+use crate::unclean_stops::FailedHook;
 
 /// Time allowed for the removal on top of the containers' stop timeouts.
 /// [`REMOVAL_TIMEOUT_VARIABLE`] overrides it, in seconds.
@@ -96,6 +97,9 @@ impl Args {
             && !self.services.is_empty()
             && self.take_down_orphans(context, &client, &names).await?;
         let before = converge::status(&client, &project).await?;
+        context
+            .stops
+            .watch_stack(&client, &before, FailedHook::Fails);
         let of_services = self
             .volumes_of_services(context, &client, &names, &before)
             .await?;
@@ -277,6 +281,9 @@ impl Args {
         names: &ProjectNames,
     ) -> Result<bool, CliError> {
         let before = converge::status(client, &names.name).await?;
+        context
+            .stops
+            .watch_stack(client, &before, FailedHook::Fails);
         names.check(&self.services, |name| {
             before.services.iter().any(|service| service.name == name)
         })?;

@@ -25,6 +25,7 @@ use super::resource::{AvailabilityArg, RoleArg, inspect_all};
 use crate::error::CliError;
 use crate::nodes::warn_about_cluster;
 use crate::project::Context;
+use crate::unclean_stops::{FailedHook, Stopped};
 
 /// Manage cluster nodes
 #[derive(Debug, clap::Args)]
@@ -118,7 +119,12 @@ impl Args {
             }
             Command::Ps(args) => args.run(&client).await,
             Command::Add(args) => args.run(context, &client).await,
-            Command::Drain(args) => args.run(&client).await,
+            Command::Drain(args) => {
+                (context.stops)
+                    .watch(&client, Stopped::Any, FailedHook::Warns)
+                    .await?;
+                args.run(&client).await
+            }
             Command::Fence { node } => {
                 client
                     .call(Method::POST, &format!("/x/nodes/{}/fence", escape(&node)))

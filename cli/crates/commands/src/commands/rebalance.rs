@@ -15,6 +15,7 @@ use wharfie_output as output;
 use super::CommandResult;
 use crate::error::CliError;
 use crate::project::Context;
+use crate::unclean_stops::{FailedHook, Stopped};
 
 const PATH: &str = "/x/cluster/rebalance";
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -36,6 +37,9 @@ impl Args {
         let targets = self.targets(context)?;
         let query: Vec<(&str, &str)> = targets.iter().map(|it| ("target", it.as_str())).collect();
         let client = context.client().await?;
+        (context.stops)
+            .watch(&client, Stopped::Any, FailedHook::Warns)
+            .await?;
         let plan: RebalancePlan = if client.is_dry_run() {
             client.get(&url(&format!("{PATH}/plan"), &query)).await?
         } else {

@@ -17,6 +17,7 @@ use crate::converge::{Convergence, blocked_removals, overtaken, stack_path};
 use crate::deploy;
 use crate::progress::{Intent, StatusDiff};
 use crate::project::{Context, OrphanSelection};
+use crate::unclean_stops::FailedHook;
 
 /// Remove stopped service containers
 #[derive(Debug, clap::Args)]
@@ -52,6 +53,9 @@ impl Args {
             return Ok(nothing_to_remove());
         };
         let before = converge::status(&client, &project).await?;
+        context
+            .stops
+            .watch_stack(&client, &before, FailedHook::Fails);
         names.check(&self.services, |name| {
             before.services.iter().any(|service| service.name == name)
         })?;

@@ -17,6 +17,7 @@ use crate::deploy;
 use crate::error::CliError;
 use crate::progress::{Intent, StatusDiff};
 use crate::project::{Context, ProjectNames};
+use crate::unclean_stops::FailedHook;
 
 /// Revert services to their previous version; the Compose file is not changed
 #[derive(Debug, clap::Args)]
@@ -63,6 +64,9 @@ pub(super) async fn change_versions(
     let project = names.name.clone();
     let client = context.client().await?;
     let before = converge::status(&client, &project).await?;
+    context
+        .stops
+        .watch_stack(&client, &before, FailedHook::Warns);
     if verb == "rollback" && request.services.is_empty() {
         check_orphans(&client, &names, &before, &request).await?;
     }

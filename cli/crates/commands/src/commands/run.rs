@@ -42,6 +42,7 @@ use crate::exec_session::{
 };
 use crate::progress::{Intent, Progress, StatusDiff};
 use crate::project::{Context, ServiceSelection, Warnings, dependencies};
+use crate::unclean_stops::FailedHook;
 
 mod arguments;
 
@@ -172,6 +173,9 @@ impl Args {
             Arc::make_mut(&mut spec.container).pull_policy = PullPolicy::Missing;
         }
         let before = converge::status(&client, &project.name).await?;
+        context
+            .stops
+            .watch_stack(&client, &before, FailedHook::Warns);
         if self.remove_orphans {
             deploy::remove_orphans(context, &client, &before).await?;
         }

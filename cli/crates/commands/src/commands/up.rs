@@ -34,6 +34,7 @@ use crate::error::CliError;
 use crate::plan;
 use crate::progress::{Intent, Progress, StatusDiff};
 use crate::project::{Context, ServiceSelection, dependencies, no_such_service};
+use crate::unclean_stops::FailedHook;
 
 mod attached;
 mod changed_volumes;
@@ -185,7 +186,11 @@ pub(super) fn redeploy<'a>(
         services: vec![service.to_owned()],
         ..Args::default()
     };
-    Box::pin(up.run(context))
+    Box::pin(async move {
+        let code = up.run(context).await?;
+        context.stops.print().await?;
+        Ok(code)
+    })
 }
 
 /// A deployment that has not been sent to the node.
@@ -352,6 +357,9 @@ impl Args {
             .dependencies
             .select(&request.stack, &options.services);
         let before = converge::status(&client, &request.stack.name).await?;
+        context
+            .stops
+            .watch_stack(&client, &before, FailedHook::Warns);
         let completed = completed_dependencies(&request.stack);
         Ok(PreparedDeployment {
             pull_progress: self.pull_progress(context),
@@ -399,6 +407,9 @@ impl Args {
         }
         deploy::bind_copy::warn_about_unsent(&client, &project.stack);
         let mut before = converge::status(&client, &project.name).await?;
+        context
+            .stops
+            .watch_stack(&client, &before, FailedHook::Warns);
         let changed =
             changed_volumes::confirmed(&client, &project.stack, &before, self.yes).await?;
         if !changed.is_empty() {

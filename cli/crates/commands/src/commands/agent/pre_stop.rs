@@ -9,6 +9,7 @@ use std::process::{Command, ExitCode};
 use hyper::Method;
 use wharfie_client::node::is_not_listening;
 use wharfie_client::{ApiError, Client, Endpoint};
+use wharfie_output as output;
 
 use crate::commands::CommandResult;
 use crate::error::CliError;
@@ -25,9 +26,17 @@ pub(super) async fn run(sockets: &[PathBuf]) -> CommandResult {
 pub(super) async fn stop_containers_in_order(sockets: &[PathBuf]) -> Result<(), ApiError> {
     for socket in sockets {
         let client = Client::new(Endpoint::Unix(socket.clone()));
-        match client.call(Method::POST, "/x/host/shutdown").await {
+        match client
+            .call_json::<Vec<String>>(Method::POST, "/x/host/shutdown")
+            .await
+        {
             Err(ApiError::Unreachable { cause, .. }) if is_not_listening(&cause) => {}
-            result => return result,
+            problems => {
+                for problem in problems? {
+                    output::note(format!("warning: {problem}"));
+                }
+                break;
+            }
         }
     }
     Ok(())

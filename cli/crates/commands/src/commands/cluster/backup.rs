@@ -12,6 +12,7 @@ use crate::backup::{self, EncryptionArgs, PassphraseArgs, RunningBefore};
 use crate::commands::{CommandResult, join, volume};
 use crate::deploy;
 use crate::project::Context;
+use crate::unclean_stops::{FailedHook, Stopped};
 
 /// Back up the cluster: stacks, secrets, configs, certificates and settings
 #[derive(Debug, clap::Args)]
@@ -38,6 +39,9 @@ impl BackupArgs {
             &[("volumes", volumes), ("images", images)],
         );
         let running = RunningBefore::list(&client, &[]).await?;
+        (context.stops)
+            .watch(&client, Stopped::Any, FailedHook::Warns)
+            .await?;
         backup::save(&client, &path, &self.file, &self.encryption).await?;
         if self.images {
             for image in client
@@ -48,7 +52,6 @@ impl BackupArgs {
             }
         }
         if self.volumes {
-            running.warn_about_killed(&client).await?;
             running.warn_about_stopped(&client).await?;
             for data in client
                 .get::<Vec<String>>("/x/cluster/backup/omitted")

@@ -17,6 +17,7 @@ use crate::exec_session::{
     AfterExit, AttachedOutputs, ContainerSession, DetachKeys, SignalTarget, StdinMode, TtyMode,
 };
 use crate::project::Context;
+use crate::unclean_stops::{FailedHook, Stopped};
 
 use super::run::check_terminal;
 
@@ -140,7 +141,12 @@ impl StopArgs {
         let signal = self.signal.iter().map(|signal| ("signal", signal.as_str()));
         let seconds = timeout.iter().map(|seconds| ("t", seconds.as_str()));
         let query: Vec<_> = signal.chain(seconds).collect();
-        post_each(&context.client().await?, &self.containers, action, &query).await
+        let client = context.client().await?;
+        let stopped = Stopped::Containers(self.containers.clone());
+        (context.stops)
+            .watch(&client, stopped, FailedHook::Fails)
+            .await?;
+        post_each(&client, &self.containers, action, &query).await
     }
 }
 

@@ -15,7 +15,7 @@ use std::process::ExitCode;
 use http_body_util::BodyExt as _;
 use hyper::Method;
 use wharfie_api_types::docker::IdResponse;
-use wharfie_api_types::docker::container::ContainerSummary;
+use wharfie_api_types::docker::container::{ContainerSummary, WaitResponse};
 use wharfie_api_types::docker::progress::ProgressMessage;
 use wharfie_api_types::docker::volume::{VolumeCreate, VolumeInspect};
 use wharfie_client::{ApiError, Client, Endpoint, escape, url};
@@ -32,6 +32,8 @@ use crate::project::Context;
 
 const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
 const CONFIG_FILES_LABEL: &str = "com.docker.compose.project.config_files";
+/// The exit code after SIGKILL.
+const KILLED: i64 = 137;
 
 /// Migrate the images and named volumes of a Docker Compose project on this host
 #[derive(Debug, clap::Args)]
@@ -181,6 +183,7 @@ impl Plan {
             output::note(format!("stopping {} in Docker", container.name()));
             let path = format!("/containers/{}/stop", container.id);
             docker.call(Method::POST, &path).await?;
+            warn_if_killed(docker, container).await?;
         }
         for volume in &self.volumes {
             output::note(format!("copying volume {}", volume.name));
@@ -188,6 +191,20 @@ impl Plan {
         }
         Ok(())
     }
+}
+
+async fn warn_if_killed(docker: &Client, stopped: &ContainerSummary) -> Result<(), CliError> {
+    let path = format!("/containers/{}/wait", stopped.id);
+    match docker.call_json::<WaitResponse>(Method::POST, &path).await {
+        Ok(exit) if exit.status_code == KILLED => output::note(format!(
+            "warning: container {} was killed at the end of its grace period, so the copy lacks the data that it had not saved",
+            stopped.name()
+        )),
+        // A container can remove itself when it exits.
+        Err(error) if error.status() != Some(404) => return Err(error.into()),
+        Ok(_) | Err(_) => {}
+    }
+    Ok(())
 }
 
 /// Converts the error for an unreachable Docker engine, since the usual hint is about a wharfie

@@ -25,6 +25,7 @@ use crate::deploy;
 use crate::error::CliError;
 use crate::progress::{Intent, StatusDiff};
 use crate::project::Context;
+use crate::unclean_stops::FailedHook;
 
 pub(super) async fn run(context: &Context, to: Option<u64>, yes: bool) -> CommandResult {
     let (names, client) = (context.project_names()?, context.client().await?);
@@ -43,6 +44,9 @@ pub(super) async fn run(context: &Context, to: Option<u64>, yes: bool) -> Comman
         ..ServicesRequest::default()
     };
     let before = converge::status(&client, &names.name).await?;
+    context
+        .stops
+        .watch_stack(&client, &before, FailedHook::Warns);
     check_orphans(&client, &names, &before, &request).await?;
     snapshots::confirm(&client, &plan.volumes, yes)?;
     let changes = deploy::plan_action(&client, &names.name, "rollback", &request).await?;

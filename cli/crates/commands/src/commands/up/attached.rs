@@ -31,6 +31,7 @@ use crate::error::{CliError, INTERRUPTED};
 use crate::log::{LogEvent, LogFollower, LogPrinter, LogStyle, Prefix, Timestamps};
 use crate::progress::{EventStatus, Intent, Progress, StatusDiff};
 use crate::project::Context;
+use crate::unclean_stops::StopReport;
 
 /// Delay before reopening a broken watch.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
@@ -69,6 +70,7 @@ pub(super) async fn run(args: &Args, context: &Context) -> CommandResult {
     };
     let mut session = AttachedSession {
         args,
+        stops: &context.stops,
         status_diff,
         progress: Progress::plain(),
         logs: LogFollower::new(deployment.client.clone(), Some(started), started),
@@ -155,6 +157,7 @@ struct Shutdown {
 
 struct AttachedSession<'a> {
     args: &'a Args,
+    stops: &'a StopReport,
     deployment: Deployment,
     status_diff: StatusDiff,
     progress: Progress,
@@ -237,6 +240,9 @@ impl AttachedSession<'_> {
         });
         if self.start == Convergence::Pending {
             self.start = converge::reached(&status, &self.deployment.scope, Goal::Started);
+            if self.start == Convergence::Reached {
+                self.stops.print().await?;
+            }
         }
         self.status = status;
         if self.shutdown.is_none()

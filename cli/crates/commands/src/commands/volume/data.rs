@@ -16,6 +16,7 @@ use crate::commands::CommandResult;
 use crate::deploy;
 use crate::error::CliError;
 use crate::project::Context;
+use crate::unclean_stops::{FailedHook, Stopped};
 use crate::volume_move::VolumeMover;
 
 /// Back up a volume's data; containers that use it are stopped or paused meanwhile
@@ -37,6 +38,9 @@ impl BackupArgs {
         let pause = if self.pause { "1" } else { "0" };
         let path = url(&archive_path(&self.volume), &[("pause", pause)]);
         let running = RunningBefore::list(&client, std::slice::from_ref(&self.volume)).await?;
+        (context.stops)
+            .watch(&client, Stopped::Any, FailedHook::Warns)
+            .await?;
         let volume: VolumeInspect =
             (client.get(&format!("/volumes/{}", escape(&self.volume)))).await?;
         backup::save(&client, &path, &self.file, &self.encryption).await?;
@@ -46,7 +50,6 @@ impl BackupArgs {
                 volume.name
             ));
         }
-        running.warn_about_killed(&client).await?;
         running.warn_about_stopped(&client).await?;
         Ok(ExitCode::SUCCESS)
     }
@@ -88,7 +91,11 @@ impl RestoreArgs {
                 fence: self.fence,
                 ..RestoreRequest::default()
             };
-            return super::snapshots::restore(&context.client().await?, request, self.yes).await;
+            let client = context.client().await?;
+            (context.stops)
+                .watch(&client, Stopped::Any, FailedHook::Warns)
+                .await?;
+            return super::snapshots::restore(&client, request, self.yes).await;
         }
         let [file] = self.file.as_slice() else {
             return Err(CliError::new("specify one volume and one file"));
@@ -97,6 +104,9 @@ impl RestoreArgs {
         let client = context.node().await?;
         let (path, body) = (archive_path(&self.volume), backup::body_of(input)?);
         let running = RunningBefore::list(&client, std::slice::from_ref(&self.volume)).await?;
+        (context.stops)
+            .watch(&client, Stopped::Any, FailedHook::Warns)
+            .await?;
         deploy::cancellable(client.upload(&path, body)).await?;
         running.warn_about_stopped(&client).await?;
         Ok(ExitCode::SUCCESS)
@@ -123,6 +133,9 @@ impl MoveArgs {
             node: self.node,
             overwrite: self.overwrite,
         };
+        (context.stops)
+            .watch(&client, Stopped::Any, FailedHook::Warns)
+            .await?;
         let mut mover = VolumeMover::default();
         while !deploy::cancellable(mover.attempt(&client, &request)).await? {}
         for volume in &request.volumes {
