@@ -26,7 +26,7 @@ use wharfie_sys::time_format::{rfc3339, rfc3339_or_never, unix_seconds};
 
 use self::host_config::host_config;
 use self::network_settings::{describe_networks, network_settings};
-use self::view::{container_spec, create_request};
+use self::view::{container_spec, create_request, exposed_ports};
 use super::lookup::ContainerRef;
 use super::phase::{Phase, known_health, shown_exit_code};
 use super::swarm_labels::task_labels;
@@ -94,8 +94,7 @@ pub(crate) fn summary(view: &View<'_>) -> ContainerSummary {
     let health = task.status.health.as_ref();
     let has_ports = !matches!(spec.network, NetworkMode::Host | NetworkMode::None);
     let ports = if view.phase.has_processes() && has_ports {
-        let exposed: Vec<_> = exposed_ports(view).into_keys().collect();
-        ports::summary(&spec.ports, &exposed, task)
+        ports::summary(&spec.ports, &exposed_ports(view), task)
     } else {
         Vec::new()
     };
@@ -290,27 +289,6 @@ fn process_arguments(view: &View<'_>) -> Vec<String> {
         .collect()
 }
 
-/// Returns the ports exposed by the container and its image, plus the published ports.
-fn exposed_ports(view: &View<'_>) -> BTreeMap<String, Empty> {
-    let spec = container_spec(view);
-    let image_ports = view
-        .details
-        .image
-        .iter()
-        .flat_map(|image| &image.defaults.exposed_ports);
-    let published = spec
-        .ports
-        .iter()
-        .map(|port| format!("{}/{}", port.target, port.protocol.as_str()));
-    spec.expose
-        .iter()
-        .chain(image_ports)
-        .cloned()
-        .chain(published)
-        .map(|port| (port, Empty {}))
-        .collect()
-}
-
 fn config(view: &View<'_>) -> Config {
     let spec = container_spec(view);
     let defaults = view
@@ -351,7 +329,10 @@ fn config(view: &View<'_>) -> Config {
         attach_stdout: requested.attach_stdout,
         attach_stderr: requested.attach_stderr,
         network_disabled: requested.network_disabled,
-        exposed_ports: exposed_ports(view),
+        exposed_ports: exposed_ports(view)
+            .into_iter()
+            .map(|port| (port, Empty {}))
+            .collect(),
         tty: spec.tty,
         open_stdin: spec.stdin_open,
         stdin_once: spec.stdin_once,

@@ -76,7 +76,8 @@ fn container_ports(text: &str) -> Result<(RangeInclusive<u16>, Protocol), Engine
     }
 }
 
-fn key(port: &PublishedPort) -> String {
+/// Returns the name of a container port in the API: `80/tcp`.
+pub(super) fn key(port: &PublishedPort) -> String {
     format!("{}/{}", port.target, port.protocol.as_str())
 }
 
@@ -123,7 +124,7 @@ fn all_addresses() -> Vec<String> {
 /// map to `null`.
 pub(super) fn bindings(
     ports: &[PublishedPort],
-    exposed: &[String],
+    exposed: &BTreeSet<String>,
     task: &Task,
 ) -> BTreeMap<String, Option<Vec<PortBinding>>> {
     let mut map: BTreeMap<String, Option<Vec<PortBinding>>> =
@@ -144,7 +145,11 @@ pub(super) fn bindings(
 }
 
 /// Returns the `Ports` rows in `/containers/json`, for `docker ps`.
-pub(super) fn summary(ports: &[PublishedPort], exposed: &[String], task: &Task) -> Vec<Port> {
+pub(super) fn summary(
+    ports: &[PublishedPort],
+    exposed: &BTreeSet<String>,
+    task: &Task,
+) -> Vec<Port> {
     let mut rows = Vec::new();
     for port in ports {
         for (ip, number) in host_bindings(port, task) {

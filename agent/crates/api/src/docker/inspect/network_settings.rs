@@ -9,7 +9,7 @@ use wharfie_model::container::{ContainerSpec, NetworkAttachment, NetworkMode};
 use wharfie_model::network::{Attachment, Network};
 
 use super::host_config::network_mode;
-use super::view::{View, create_request};
+use super::view::{View, create_request, exposed_ports};
 use crate::docker::create::DEFAULT_NETWORK;
 use crate::docker::network_ids::{endpoint_id, predefined_id};
 use crate::docker::ports;
@@ -35,7 +35,10 @@ pub(super) fn network_settings(view: &View<'_>, spec: &ContainerSpec) -> Network
     if is_running {
         let task = &view.container.task;
         settings.sandbox_id = task.id.to_string();
-        settings.ports = ports::bindings(&spec.ports, &spec.expose, task);
+        // As in Docker, a container without a network of its own has no ports.
+        if matches!(spec.network, NetworkMode::Attached(_)) {
+            settings.ports = ports::bindings(&spec.ports, &exposed_ports(view), task);
+        }
         if let Some(pid) = task.status.pid {
             settings.sandbox_key = format!("/proc/{pid}/ns/net");
         }

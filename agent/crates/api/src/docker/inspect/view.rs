@@ -1,6 +1,6 @@
 //! The input from which a container is described.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use scheduler::state::State;
 use wharfie_api_types::docker::config::CreateBody;
@@ -10,6 +10,7 @@ use wharfie_model::time::Timestamp;
 
 use crate::docker::lookup::ContainerRef;
 use crate::docker::phase::Phase;
+use crate::docker::ports;
 
 /// All information about one container.
 pub(crate) struct View<'a> {
@@ -29,4 +30,12 @@ pub(super) fn create_request(view: &View<'_>) -> Option<CreateBody> {
 
 pub(super) fn container_spec<'a>(view: &View<'a>) -> &'a ContainerSpec {
     &view.container.definition
+}
+
+/// Returns the ports that the container or its image exposes or publishes, such as `80/tcp`.
+pub(super) fn exposed_ports(view: &View<'_>) -> BTreeSet<String> {
+    let spec = container_spec(view);
+    let of_image = (view.details.image.iter()).flat_map(|image| &image.defaults.exposed_ports);
+    let exposed = spec.expose.iter().chain(of_image).cloned();
+    exposed.chain(spec.ports.iter().map(ports::key)).collect()
 }
