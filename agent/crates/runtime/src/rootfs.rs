@@ -344,7 +344,7 @@ fn refuse_system_target(
         let reason = "it would hide the whole image";
         return Err(RuntimeError::new("mount on", target, reason));
     }
-    if !is_in_proc(target_fd) {
+    if !is_in_proc(target_fd) || !is_below_own_proc(root, target_fd).context("read", target)? {
         return Ok(());
     }
     let allowed = match source {
@@ -361,6 +361,14 @@ fn refuse_system_target(
     let reason =
         "only some files in /proc can be mounted over, and /proc itself only with another /proc";
     Err(RuntimeError::new("mount on", target, reason))
+}
+
+/// Returns whether a file is the container's `/proc` or lies below it. A procfs anywhere else is part of a bind mount,
+/// such as the host's `/` on `/host`.
+fn is_below_own_proc(root: &RootDir, fd: &OwnedFd) -> nix::Result<bool> {
+    let location = |fd: &OwnedFd| nix::fcntl::readlink(proc_path(fd).as_str()).map(PathBuf::from);
+    let own_proc = root.find(Path::new("/proc"))?;
+    Ok(location(fd)?.starts_with(location(&own_proc)?))
 }
 
 fn is_in_proc(fd: &OwnedFd) -> bool {
