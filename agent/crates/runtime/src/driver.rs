@@ -428,12 +428,33 @@ impl Containers {
     async fn freeze(&self, id: &ContainerId, target: FreezerState) -> Result<(), ContainerError> {
         let cgroup = self.running_cgroup(id)?;
         let freezer_tx = self.freezer_tx.clone();
-        blocking(move || {
+        let freezing = blocking(move || {
             let result = cgroup.freeze(target);
             freezer_tx.send_replace(());
             Ok(result?)
-        })
-        .await
+        });
+        self.unless_exited(id, freezing.await)
+    }
+
+    /// Returns [`ContainerError::NotRunning`] for an action on a cgroup that failed because the program has exited. No
+    /// check before the action can rule that out, since the shim then removes the cgroup.
+    fn unless_exited<T>(
+        &self,
+        id: &ContainerId,
+        result: Result<T, ContainerError>,
+    ) -> Result<T, ContainerError> {
+        match result {
+            Err(_) if !self.has_program(id)? => Err(ContainerError::NotRunning { id: id.clone() }),
+            result => result,
+        }
+    }
+
+    /// The shim outlives the program while it cleans up and records the exit.
+    fn has_program(&self, id: &ContainerId) -> Result<bool, ContainerError> {
+        match self.state(id)? {
+            Some(state) => Ok(state.process.open()?.is_some()),
+            None => Ok(false),
+        }
     }
 
     /// Waits until [`Self::is_paused`] differs from `was_paused`.
@@ -465,11 +486,16 @@ impl Containers {
             Some(_) => self.cgroup(id)?,
             None => None,
         };
+        if let Some(cgroup) = cgroup {
+            let limits = limits.clone();
+            let updating = blocking(move || Ok(cgroup.update(&limits)?));
+            match self.unless_exited(id, updating.await) {
+                Ok(()) | Err(ContainerError::NotRunning { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
         let directory = self.directory(id);
         blocking(move || {
-            if let Some(cgroup) = cgroup {
-                cgroup.update(&limits)?;
-            }
             let Some(mut spec) = record::read::<Spec>(&directory, record::CONFIG)? else {
                 return Ok(());
             };
@@ -508,10 +534,7 @@ impl Containers {
 
     pub async fn stats(&self, id: &ContainerId) -> Result<Stats, ContainerError> {
         let cgroup = self.running_cgroup(id)?;
-        // The shim outlives the program while it cleans up and records the exit.
-        if let Some(state) = self.state(id)?
-            && state.process.open()?.is_some()
-        {
+        if self.has_program(id)? {
             return blocking(move || Ok(cgroup.stats()?)).await;
         }
         Err(ContainerError::NotRunning { id: id.clone() })
