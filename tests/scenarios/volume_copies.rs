@@ -74,7 +74,6 @@ fn a_paused_backup_fails_if_a_container_runs_meanwhile() {
     host.compose("app", &file, "up -d").succeeds();
     host.exec("app", "db", FILL).succeeds();
     for (command, reason) in [
-        ("unpause", "did not stay paused"),
         ("restart -t 0", "did not stay paused"),
         ("up -d -t 0 --force-recreate", "did not stay paused"),
         ("run --rm db truncate -s 1 /data/a", "/a changed"),
@@ -86,6 +85,12 @@ fn a_paused_backup_fails_if_a_container_runs_meanwhile() {
     }
     // The second backup finds the container paused, and the first one resumes it.
     let finish_first = stalled_backup(&host, &["--pause"]);
+    let listed = host.wharfie("container ls --format {{.State}}");
+    assert_eq!(listed.stdout, "running\n");
+    for (command, code) in [("pause", 1), ("exec db true", 125)] {
+        let ran = host.compose("app", &file, command);
+        ran.fails_with(code).says("while its files are copied");
+    }
     let finish_second = stalled_backup(&host, &[]);
     finish_first().unwrap();
     let error = finish_second().unwrap_err();

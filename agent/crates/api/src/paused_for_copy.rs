@@ -15,11 +15,12 @@ use crate::error::EngineError;
 /// A directory in the data root, with an empty file for each container.
 const DIRECTORY: &str = "paused-for-copy";
 
-/// Whether users see a pause.
+/// Whether other commands notice a pause. The container is listed as running either way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pause {
+    /// For a copy that may take long: `exec` is refused, and a stop ends the pause.
     Visible,
-    /// For a short pause that no user has asked for.
+    /// For a short pause that no user has asked for: they wait for its end.
     Hidden,
 }
 
@@ -29,6 +30,16 @@ fn file(context: &Context, container: &ContainerId) -> PathBuf {
 
 pub(crate) fn is_recorded(context: &Context, container: &ContainerId) -> bool {
     file(context, container).exists()
+}
+
+/// Refuses a request that cannot be served while a copy has paused the container.
+pub(crate) fn check(context: &Context, container: &ContainerId) -> Result<(), EngineError> {
+    if is_recorded(context, container) && context.containers.is_paused(container)? {
+        return Err(EngineError::Conflict(format!(
+            "Container {container} is paused while its files are copied, try again when the backup or commit has finished"
+        )));
+    }
+    Ok(())
 }
 
 /// Pauses a container until [`resume`]. Returns false if it is not running.

@@ -69,3 +69,15 @@ pub enum FreezerState {
     Thawed,
     Frozen,
 }
+
+impl ContainerDetails {
+    /// Returns the freezer state that clients see. A pause for a copy is hidden, because Traefik drops a paused
+    /// container, and does not add it again when the pause ends.
+    pub fn shown_freezer(&self) -> FreezerState {
+        if self.is_paused_for_copy {
+            FreezerState::Thawed
+        } else {
+            self.freezer
+        }
+    }
+}

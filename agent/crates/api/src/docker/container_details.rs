@@ -324,7 +324,7 @@ pub(crate) async fn phase(context: &Context, state: &State, container: &Containe
     match phase_of(state, container, FreezerState::Thawed) {
         Phase::Running => {
             let details = of_one(context, state, container, Sizes::Skipped).await;
-            phase_of(state, container, details.freezer)
+            phase_of(state, container, details.shown_freezer())
         }
         phase => phase,
     }

@@ -168,7 +168,7 @@ fn container_view<'a>(
         container,
         details,
         labels: inspect::labels(state, container, details.image.as_ref()),
-        phase: phase_of(state, container, details.freezer),
+        phase: phase_of(state, container, details.shown_freezer()),
         now: wall_time(),
     }
 }

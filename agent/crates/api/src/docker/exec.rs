@@ -34,6 +34,7 @@ use crate::Context;
 use crate::error::{EngineError, bad_request};
 use crate::frame::{Encoding, StreamType};
 use crate::hijack::{self, HijackedStream, PendingStream};
+use crate::paused_for_copy;
 use crate::request::ApiRequest;
 use crate::response;
 use crate::response::ApiResult;
@@ -56,6 +57,7 @@ pub(crate) async fn create(context: &Context, mut request: ApiRequest, id: &str)
     if container.task.status.state != TaskState::Running {
         return Err(EngineError::NotRunning(container.id.to_string()));
     }
+    paused_for_copy::check(context, &container.id)?;
     if context.containers.is_paused(&container.id)? {
         return Err(EngineError::Conflict(format!(
             "Container {} is paused, unpause the container before exec",

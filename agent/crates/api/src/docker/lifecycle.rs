@@ -28,7 +28,7 @@ use crate::request::ApiRequest;
 use crate::response;
 use crate::response::ApiResult;
 use crate::stuck_removal;
-use crate::{Context, proxy};
+use crate::{Context, paused_for_copy, proxy};
 
 /// Timeout for a new container to become ready, which includes populating its volumes from the
 /// image.
@@ -168,6 +168,8 @@ pub(crate) async fn kill(context: &Context, request: &ApiRequest, id: &str) -> A
 pub(crate) async fn pause(context: &Context, id: &str) -> ApiResult {
     let state = context.state();
     let container = lookup::container(&state, id)?;
+    // The end of the copy would also end the user's pause.
+    paused_for_copy::check(context, &container.id)?;
     match phase(context, &state, &container).await {
         Phase::Running => context.containers.pause(&container.id).await?,
         Phase::Paused => {
