@@ -77,11 +77,12 @@ pub(crate) fn events(context: Arc<Context>, request: &ApiRequest) -> ApiResult {
             .ok_or_else(|| bad_request(format!("invalid value for \"{name}\": {text}"))),
     };
     let position = request.params.get("since").and_then(Position::parse);
+    let until = time_param("until")?;
     let since = match position {
         Some(position) => Some(Since::Position(position)),
-        None => time_param("since")?.map(Since::Time),
+        // As in Docker, `until` alone asks for all stored events up to that time.
+        None => (time_param("since")?.or(until.map(|_| Timestamp::EPOCH))).map(Since::Time),
     };
-    let until = time_param("until")?;
     let subscription = context.events.subscribe();
     if position.is_some_and(|position| position.version < subscription.complete_since) {
         return Err(EngineError::Hinted {

@@ -60,7 +60,10 @@ pub(super) fn events_path(
 
 impl Args {
     pub(crate) async fn run(self, context: &Context) -> CommandResult {
-        let label = format!("{PROJECT_LABEL}={}", context.project_name()?);
+        let project = context.project_names()?;
+        // Without Compose files, any service may still be deployed.
+        project.check(&self.services, |_| true)?;
+        let label = format!("{PROJECT_LABEL}={}", project.name);
         let filters =
             [("label", label), ("type", "container".to_owned())].map(|(key, value)| Filter {
                 key: key.to_owned(),
