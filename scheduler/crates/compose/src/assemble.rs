@@ -25,7 +25,6 @@ use super::merge::merge;
 use super::options::{LoadOptions, Source, Steps};
 use super::schema::Schema;
 use super::schema::file::FILE;
-use super::section::SECTIONS;
 use crate::diagnostic::{Owner, Problems};
 
 /// Limit on the total size of all files. Files that each recursively include two others would
@@ -269,9 +268,9 @@ impl<'a> Assembler<'a> {
             let mut included = Node::map([], include.key);
             for entry in include.node.items() {
                 if let Some(mut project) = self.include(entry, scope) {
-                    self.report_conflicts(&included, &project, entry);
                     remove_repeated(&included, &mut project);
-                    included = merge(&FILE, included, project);
+                    // As in Docker Compose, an earlier project overrides a later one.
+                    included = merge(&FILE, project, included);
                 }
             }
             // The including file overrides what it includes.
@@ -281,25 +280,6 @@ impl<'a> Assembler<'a> {
             self.record_settings(path, settings);
         }
         merge(&FILE, model, document)
-    }
-
-    /// Reports names that two included projects define differently.
-    fn report_conflicts(&mut self, earlier: &Node, later: &Node, include: &Node) {
-        for section in ["services"].iter().chain(&SECTIONS) {
-            let defined = earlier.get(section).and_then(Node::as_map);
-            for (name, entry) in later.get(section).into_iter().flat_map(Node::entries) {
-                let Some(other) = defined.and_then(|entries| entries.get(name)) else {
-                    continue;
-                };
-                if !other.node.has_same_content(&entry.node) {
-                    let singular = section.trim_end_matches('s');
-                    let title =
-                        format!("{singular} `{name}` is defined differently by two included files");
-                    self.problems.error(include.span, title);
-                    self.problems.relate(other.key, "first defined here");
-                }
-            }
-        }
     }
 
     /// Interpolates each service and resource as a separate owner, because a missing required

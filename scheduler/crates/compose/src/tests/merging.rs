@@ -261,7 +261,7 @@ fn profiles_and_named_services_decide_what_is_active() {
 }
 
 #[test]
-fn included_projects_may_share_only_identical_definitions() {
+fn an_included_project_overrides_those_after_it() {
     let files = |other: &str| {
         format!(
             "=== compose.yaml\ninclude: [one.yaml, two.yaml]\nservices:\n  a: {{image: x}}\n\
@@ -269,10 +269,11 @@ fn included_projects_may_share_only_identical_definitions() {
         )
     };
     assert_eq!(Case::new(&files("b")).project().stack.services.len(), 2);
-    let error = Case::new(&files("c")).load().unwrap_err();
+    let project = Case::new(&files("c, hostname: h")).project();
+    let merged = &project.stack.services["b"].container;
     assert_eq!(
-        titles(&error.errors),
-        "compose.yaml:1:21 service `b` is defined differently by two included files\n"
+        (&*merged.image, merged.hostname.as_deref()),
+        ("b", Some("h"))
     );
 }
 
