@@ -11,6 +11,7 @@ mod tree;
 mod yaml;
 
 use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
 
 use wharfie_syntax::value;
 
@@ -21,6 +22,7 @@ use super::schema::file::FILE;
 use super::schema::resource::NETWORK;
 use super::schema::service::SERVICE;
 use super::schema::{Attribute, Schema, ShortSyntax};
+use super::template::Variable;
 pub(super) use hash::config_hash;
 use order::natural;
 pub use tree::{Mapping, Tree};
@@ -49,6 +51,22 @@ impl<'a> Canonical<'a> {
         tree.retain(|_, section| !matches!(section, Tree::Map(map) if map.is_empty()));
         tree.complete("services", Tree::Map(Mapping::default()));
         tree.sort_by_rank(section_rank);
+        Self { tree }
+    }
+
+    /// Describes variables instead of a project.
+    pub(super) fn of_variables(variables: &'a BTreeSet<Variable>) -> Self {
+        let text = |text: Option<&'a str>| Tree::Text(text.unwrap_or_default().into());
+        let describe = |variable: &'a Variable| {
+            let mut fields = Mapping::default();
+            fields.push("name", text(Some(&variable.name)));
+            fields.push("defaultvalue", text(variable.default.as_deref()));
+            fields.push("presencevalue", text(variable.alternate.as_deref()));
+            fields.push("required", Tree::Bool(variable.required));
+            (variable.name.as_str(), Tree::Map(fields))
+        };
+        let by_name = BTreeMap::from_iter(variables.iter().map(describe));
+        let tree = Mapping::of_names(by_name.into_iter());
         Self { tree }
     }
 
@@ -84,9 +102,19 @@ impl<'a> Canonical<'a> {
     /// Replaces each service's image with the result of `image`.
     #[must_use]
     pub fn with_images(mut self, image: &dyn Fn(&str) -> String) -> Self {
-        for service in entries(&mut self.tree, "services") {
-            if let Some(Tree::Text(text)) = service.get_mut("image") {
+        let replace = |container: &mut Mapping<'a>| {
+            if let Some(Tree::Text(text)) = container.get_mut("image") {
                 *text = Cow::Owned(image(text));
+            }
+        };
+        for service in entries(&mut self.tree, "services") {
+            replace(service);
+            if let Some(Tree::List(steps)) = service.get_mut("pre_start") {
+                for step in steps {
+                    if let Tree::Map(step) = step {
+                        replace(step);
+                    }
+                }
             }
         }
         self

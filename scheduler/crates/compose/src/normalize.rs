@@ -189,6 +189,7 @@ pub(super) fn normalize(model: &mut Node, context: &LoadContext<'_>, problems: &
             }
             if context.steps.normalize {
                 add_implied_dependencies(service);
+                inherit_step_images(service);
                 if let Some(span) = attach_default_network(service, entry.key) {
                     needs_default = Some(span);
                 }
@@ -213,6 +214,18 @@ pub(super) fn normalize(model: &mut Node, context: &LoadContext<'_>, problems: &
     }
     let span = model.get("name").map_or(model.span, |name| name.span);
     model.set("name", Node::text(context.name, span));
+}
+
+/// Gives the service's image to the `pre_start` steps that have none.
+fn inherit_step_images(service: &mut Node) {
+    let Some(image) = service.get("image").cloned() else {
+        return;
+    };
+    if let Some(Value::Seq(steps)) = service.get_mut("pre_start").map(|node| &mut node.value) {
+        for step in steps.iter_mut().filter(|step| step.get("image").is_none()) {
+            step.set("image", image.clone());
+        }
+    }
 }
 
 /// A dependency implied by an attribute other than `depends_on`.

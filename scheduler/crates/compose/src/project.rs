@@ -59,6 +59,14 @@ impl Project {
         Canonical::new(&self.model, self.steps)
     }
 
+    /// Returns the variables as a YAML mapping, with the same keys as in Docker Compose.
+    pub fn variables_as_yaml(&self) -> String {
+        if self.variables.is_empty() {
+            return "{}\n".to_owned();
+        }
+        Canonical::of_variables(&self.variables).to_yaml()
+    }
+
     /// Returns the commands whose output the stack lacks. It cannot be deployed until there are none.
     pub fn pending_secrets(&self) -> Vec<&SecretCommand> {
         let is_pending = |command: &&SecretCommand| {

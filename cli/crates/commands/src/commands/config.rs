@@ -25,9 +25,9 @@ use crate::project::{Context, ServiceSelection, Warnings, no_such_service};
 /// Parse, resolve and render the Compose file in canonical format
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Format the output; with `json`, problems are reported as JSON on standard error
-    #[arg(long, value_enum, default_value = "yaml")]
-    format: ConfigFormat,
+    /// Format the output; with `json`, problems are reported as JSON on standard error [default: yaml, or a table for --variables]
+    #[arg(long, value_enum)]
+    format: Option<ConfigFormat>,
     /// Only validate the configuration, don't print anything
     #[arg(short, long)]
     quiet: bool,
@@ -98,8 +98,8 @@ enum ConfigFormat {
 impl Args {
     pub(crate) async fn run(self, context: &Context) -> CommandResult {
         let warnings = match self.format {
-            ConfigFormat::Yaml => Warnings::Shown,
-            ConfigFormat::Json => Warnings::Json,
+            None | Some(ConfigFormat::Yaml) => Warnings::Shown,
+            Some(ConfigFormat::Json) => Warnings::Json,
         };
         let project = context.load(self.selection(), self.steps(), warnings)?;
         let mut canonical = project.canonical();
@@ -164,8 +164,8 @@ impl Args {
 
     fn whole(&self, canonical: &Canonical<'_>) -> Result<String, CliError> {
         match self.format {
-            ConfigFormat::Yaml => Ok(canonical.to_yaml()),
-            ConfigFormat::Json => {
+            None | Some(ConfigFormat::Yaml) => Ok(canonical.to_yaml()),
+            Some(ConfigFormat::Json) => {
                 let json = serde_json::to_string_pretty(&canonical.json())?;
                 Ok(format!("{json}\n"))
             }
@@ -199,8 +199,9 @@ impl Args {
             )
         } else if self.variables {
             match self.format {
-                ConfigFormat::Yaml => variables(project),
-                ConfigFormat::Json => variables_json(project)?,
+                None => variables(project),
+                Some(ConfigFormat::Yaml) => project.variables_as_yaml(),
+                Some(ConfigFormat::Json) => variables_json(project)?,
             }
         } else if let Some(names) = &self.hash {
             hashes(project, names)?
