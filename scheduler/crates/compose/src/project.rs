@@ -127,6 +127,12 @@ impl Project {
             .collect()
     }
 
+    /// Returns a service's `pull_policy` as the files have it. The stack does not tell `missing` from the default.
+    pub fn written_pull_policy(&self, service: &str) -> Option<&str> {
+        let service = self.model.get("services")?.get(service)?;
+        service.get_str("pull_policy")
+    }
+
     /// Returns the config hash of each service, as in Docker Compose's label
     /// `com.docker.compose.config-hash`.
     pub fn config_hashes(&self) -> BTreeMap<String, String> {

@@ -34,9 +34,9 @@ pub(crate) struct Args {
     /// Also pull services declared as dependencies
     #[arg(long)]
     include_deps: bool,
-    /// Apply pull policy
-    #[arg(long, value_enum, default_value = "always")]
-    policy: PullPolicyArg,
+    /// Apply pull policy [default: each service's `pull_policy`, or always]
+    #[arg(long, value_enum)]
+    policy: Option<PullPolicyArg>,
     /// Services whose images to pull [default: all]
     services: Vec<String>,
 }
@@ -58,8 +58,8 @@ impl Args {
         };
         let project = context.load(selection, steps, Warnings::Hidden)?;
         let client = context.node().await?;
+        let (mut images, mut if_missing, mut skipped) = (Vec::new(), Vec::new(), BTreeMap::new());
         let built = project.built_services();
-        let mut images = Vec::new();
         for (name, service) in &project.stack.services {
             let image = service.container.image.as_str();
             match built.get(name) {
@@ -68,14 +68,25 @@ impl Args {
                 )),
                 Some(true) if self.ignore_buildable => {}
                 Some(true) | None if image.is_empty() => {}
-                Some(true) | None => images.push(image),
+                Some(true) | None => {
+                    let owner = service.pre_start_of.as_ref().unwrap_or(name);
+                    match self.policy_of(project.written_pull_policy(owner), image) {
+                        PullPolicy::Always | PullPolicy::Every(_) => images.push(image),
+                        PullPolicy::Missing => if_missing.push(image),
+                        PullPolicy::Never => drop(skipped.insert(image, "")),
+                    }
+                }
             }
         }
+        if !if_missing.is_empty() && context.existing_node().await?.is_some() {
+            let is_present = "Image is already present locally";
+            skipped.extend(if_missing.iter().map(|image| (*image, is_present)));
+            retain_missing(&client, &mut if_missing).await?;
+        }
+        images.append(&mut if_missing);
         images.sort_unstable();
         images.dedup();
-        if self.policy == PullPolicyArg::Missing && context.existing_node().await?.is_some() {
-            retain_missing(&client, &mut images).await?;
-        }
+        skipped.retain(|image, _| !images.contains(image));
         if context.global.dry_run {
             (images.iter()).for_each(|image| output::would(format!("pull {image}")));
             return Ok(ExitCode::SUCCESS);
@@ -85,6 +96,14 @@ impl Args {
         } else {
             context.progress("Pulling")
         };
+        for (image, reason) in skipped {
+            progress.show(event(
+                image,
+                "Skipped",
+                EventStatus::Done,
+                reason.to_owned(),
+            ));
+        }
         let failures = deploy::interruptible(pull_all(
             &client,
             &images,
@@ -99,6 +118,21 @@ impl Args {
             return Ok(ExitCode::SUCCESS);
         }
         Err(CliError::new(failures.join("\n")))
+    }
+
+    /// Returns the policy for an image whose service has this `pull_policy`. Unlike `up`, the command is a request to
+    /// look for newer images: by default, regardless of an interval, and for `latest` even with `missing`.
+    ///
+    /// Source: Docker Compose 5.5.1.
+    fn policy_of(&self, written: Option<&str>, image: &str) -> PullPolicy {
+        let is_latest = !image.contains('@') && repository_and_tag(image).1 == "latest";
+        match (self.policy, written) {
+            (None, Some("never" | "build")) => PullPolicy::Never,
+            (Some(PullPolicyArg::Missing), _) | (None, Some("missing")) if !is_latest => {
+                PullPolicy::Missing
+            }
+            _ => PullPolicy::Always,
+        }
     }
 }
 
