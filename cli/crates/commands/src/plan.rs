@@ -14,7 +14,21 @@ use crate::converge::stack_path;
 use crate::error::CliError;
 
 pub(crate) fn print(plan: &Plan) {
-    output::result(output::printable::lines(&text::render(plan)));
+    print_before_builds(plan, &[]);
+}
+
+/// Prints a plan that was made with the current images of services that are yet to be built.
+pub(crate) fn print_before_builds(plan: &Plan, unbuilt: &[String]) {
+    output::result(output::printable::lines(&text::render(plan, unbuilt)));
+}
+
+/// Returns the services that run an image which the request has yet to build.
+pub(crate) fn awaiting_builds(request: &DeployRequest) -> Vec<String> {
+    let services = &request.stack.services;
+    let built = request.unbuilt.iter().filter_map(|name| services.get(name));
+    let images = Vec::from_iter(built.map(|service| &service.container.image));
+    let users = (services.values()).filter(|service| images.contains(&&service.container.image));
+    users.map(|service| service.name.clone()).collect()
 }
 
 /// Requests the node's plan for a deployment, or the reason it would be rejected.

@@ -69,21 +69,22 @@ pub(crate) struct Args {
 
 impl Args {
     pub(crate) async fn run(self, context: &Context) -> CommandResult {
-        let plan = match &self.without {
-            Some(node) => without_node(context, node).await?,
+        let (plan, unbuilt) = match &self.without {
+            Some(node) => (without_node(context, node).await?, Vec::new()),
             None => self.deployment(context).await?,
         };
         match self.format {
-            ListFormat::Table => plan::print(&plan),
+            ListFormat::Table => plan::print_before_builds(&plan, &unbuilt),
             ListFormat::Json => output::line(serde_json::to_string(&plan)?),
         }
-        if self.exit_code && plan.has_changes() {
+        if self.exit_code && (plan.has_changes() || !unbuilt.is_empty()) {
             return Ok(ExitCode::from(CHANGES));
         }
         Ok(ExitCode::SUCCESS)
     }
 
-    async fn deployment(&self, context: &Context) -> Result<Plan, CliError> {
+    /// Also returns the services whose images are yet to be built.
+    async fn deployment(&self, context: &Context) -> Result<(Plan, Vec<String>), CliError> {
         let up = up::Args {
             force_recreate: self.force_recreate,
             no_recreate: self.no_recreate,
@@ -109,6 +110,7 @@ impl Args {
         let (client, request) = up.planned_request(context).await?;
         let request = DeployRequest { built, ..request };
         let answer = plan::preview(client.as_ref(), &request).await?;
+        let unbuilt = plan::awaiting_builds(&request);
         if let Some(path) = &self.out {
             if context.global.dry_run {
                 output::would(format!("write {}", path.display()));
@@ -116,7 +118,7 @@ impl Args {
                 plan::write(context, path, request, &answer)?;
             }
         }
-        Ok(answer.plan)
+        Ok((answer.plan, unbuilt))
     }
 }
 

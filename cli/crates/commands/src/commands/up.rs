@@ -286,7 +286,8 @@ impl Args {
     /// Prints the plan of `up --dry-run`.
     pub(super) async fn show_plan(&self, context: &Context) -> CommandResult {
         let (client, request) = self.planned_request(context).await?;
-        plan::print(&plan::preview(client.as_ref(), &request).await?.plan);
+        let answer = plan::preview(client.as_ref(), &request).await?;
+        plan::print_before_builds(&answer.plan, &plan::awaiting_builds(&request));
         Ok(ExitCode::SUCCESS)
     }
 
@@ -309,7 +310,7 @@ impl Args {
         let unbuilt = unbuilt(client.as_ref(), &project, policy).await?;
         for service in &unbuilt {
             output::note(format!(
-                "{service}: its image will be built first, and may change as a result"
+                "{service}: its image will be built first, and may change as a result. `wharfie plan --build` builds it and shows the outcome."
             ));
         }
         // A plan always describes `up -d`.

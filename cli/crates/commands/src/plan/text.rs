@@ -11,12 +11,17 @@ use wharfie_model::service::UpdateOrder;
 /// Maximum length of a value. Longer values are truncated to keep the line readable.
 const MAX_VALUE: usize = 60;
 
-pub(super) fn render(plan: &Plan) -> String {
+/// `unbuilt` are the services whose images are built first. The plan was made with their current images.
+pub(super) fn render(plan: &Plan, unbuilt: &[String]) -> String {
     let mut text = String::new();
     let names = plan.services.iter().map(|service| service.name.len());
     let width = names.max().unwrap_or_default();
     for service in &plan.services {
-        let (sign, what) = describe(service);
+        let (sign, what) = if is_unknown(service, unbuilt) {
+            ('?', "keep or replace, depending on the build".to_owned())
+        } else {
+            describe(service)
+        };
         let _ = writeln!(text, "{sign} {:width$}  {what}", service.name);
         for difference in &service.differences {
             let _ = writeln!(text, "      {}", changed(difference));
@@ -47,7 +52,16 @@ pub(super) fn render(plan: &Plan) -> String {
     for warning in &plan.warnings {
         let _ = writeln!(text, "warning: {warning}");
     }
-    text + &summary(plan)
+    text + &summary(plan, unbuilt)
+}
+
+/// Returns whether only a new image could change the service.
+fn is_unknown(service: &ServicePlan, unbuilt: &[String]) -> bool {
+    unbuilt.contains(&service.name)
+        && service.action == Action::Keep
+        && service.restart.is_none()
+        && service.containers_started == 0
+        && service.one_shot != Some(OneShot::Runs)
 }
 
 fn describe(service: &ServicePlan) -> (char, String) {
@@ -292,8 +306,10 @@ fn cut(value: &str) -> String {
     format!("{start}…")
 }
 
-fn summary(plan: &Plan) -> String {
-    if !plan.has_changes() {
+fn summary(plan: &Plan, unbuilt: &[String]) -> String {
+    let unknown = (plan.services.iter()).filter(|service| is_unknown(service, unbuilt));
+    let unknown = unknown.count();
+    if !plan.has_changes() && unknown == 0 {
         return "Nothing to do.\n".to_owned();
     }
     let restarts = plan
@@ -310,7 +326,7 @@ fn summary(plan: &Plan) -> String {
     let starts = kept()
         .filter(|service| service.containers_started > 0 || service.one_shot == Some(OneShot::Runs))
         .count();
-    let unchanged = kept().count() - starts;
+    let unchanged = kept().count() - starts - unknown;
     let parts = [
         (count(Action::Create), "to create"),
         (count(Action::Replace), "to replace"),
@@ -319,6 +335,7 @@ fn summary(plan: &Plan) -> String {
         (restarts, "to restart"),
         (count(Action::Remove), "to remove"),
         (failures.count(), "that cannot be updated"),
+        (unknown, "unknown"),
         (unchanged, "unchanged"),
     ];
     let parts = parts.iter().filter(|(count, _)| *count > 0);
@@ -359,7 +376,7 @@ mod tests {
             "resources": [{"kind": "network", "name": "shop_back", "action": "create"}],
         }))
         .unwrap();
-        insta::assert_snapshot!(render(&plan), @r"
+        insta::assert_snapshot!(render(&plan, &[]), @r"
         ~ db       replace 1 container on n1, with downtime: the old container stops first, because it writes to the volume `shop_data`
               image: postgres:16 → postgres:17
         + jobs     create 1 container
@@ -371,7 +388,20 @@ mod tests {
         + network shop_back  create
         Services: 2 to create, 2 to replace, 1 unchanged.
         ");
-        assert_eq!(render(&Plan::default()), "Nothing to do.\n");
+        assert_eq!(render(&Plan::default(), &[]), "Nothing to do.\n");
+    }
+
+    #[test]
+    fn the_outcome_is_unknown_until_the_image_is_built() {
+        let plan: Plan = serde_json::from_value(serde_json::json!({"services": [
+            {"name": "db", "action": "keep", "containers_before": 1, "containers_after": 1},
+            {"name": "web", "action": "keep", "containers_before": 1, "containers_after": 1},
+        ]}))
+        .unwrap();
+        let text = render(&plan, &["web".to_owned()]);
+        let end =
+            "? web  keep or replace, depending on the build\nServices: 1 unknown, 1 unchanged.\n";
+        assert!(text.ends_with(end), "{text}");
     }
 
     #[test]
@@ -386,7 +416,7 @@ mod tests {
         }))
         .unwrap();
         assert_eq!(
-            render(&plan),
+            render(&plan, &[]),
             "~ m1  run again, because it failed\n~ m2  run once\nServices: 1 to start, 1 to restart.\n"
         );
     }
@@ -401,7 +431,7 @@ mod tests {
             ],
         }))
         .unwrap();
-        insta::assert_snapshot!(render(&plan), @r"
+        insta::assert_snapshot!(render(&plan, &[]), @r"
         ~ app  update, with 1 container (not running now)
               image: v2 → v1
           job  keep (not running)
@@ -419,7 +449,7 @@ mod tests {
         }))
         .unwrap();
         assert_eq!(
-            render(&plan),
+            render(&plan, &[]),
             "! app  the update fails: it has no node\nServices: 1 that cannot be updated.\n"
         );
     }
@@ -451,7 +481,7 @@ mod tests {
             ],
         }))
         .unwrap();
-        insta::assert_snapshot!(render(&plan), @r"
+        insta::assert_snapshot!(render(&plan, &[]), @r"
         ~ job  run 1 created container once
         ~ web  start 2 created containers
         Services: 2 to start.
