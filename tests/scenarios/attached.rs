@@ -186,3 +186,15 @@ fn an_attached_up_reruns_a_completed_service_and_exits_with_it() {
     std::fs::write(host.path("app/fail"), "").unwrap();
     (host.compose("app", &file, "up --exit-code-from test")).fails_with(1);
 }
+
+#[test]
+fn the_progress_display_is_complete_before_the_logs_begin() {
+    let host = Host::new();
+    let file = "services:
+  first: {image: busybox:1.35, command: sleep 1}
+  second: {image: busybox:1.35, command: echo ran, depends_on: {first: {condition: service_completed_successfully}}}";
+    let ran = host.compose("app", file, "--progress tty up").succeeds();
+    let (_, board) = ran.stderr.rsplit_once("[+] Running ").unwrap();
+    assert!(board.starts_with("3/3"), "{ran}");
+    host.wharfie("-p app down").succeeds();
+}

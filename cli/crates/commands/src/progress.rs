@@ -103,6 +103,17 @@ impl Progress {
         self.show(event);
     }
 
+    /// Finishes the board before other output follows it. What is still in progress continues as plain lines.
+    pub(crate) fn hand_over(self) {
+        if let Self::Tty(mut board) = self {
+            let unfinished = board.settle(Instant::now());
+            board.draw(Instant::now());
+            for event in &unfinished {
+                output::note(plain(event));
+            }
+        }
+    }
+
     /// Redraws the board on a terminal; called ten times a second and at the end.
     pub(crate) fn redraw(&mut self) {
         if let Self::Tty(board) = self {

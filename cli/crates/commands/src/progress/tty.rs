@@ -69,6 +69,22 @@ impl Board {
         }
     }
 
+    /// Ends every spinner: an unfinished container has been created, and anything else is dropped. Returns the last
+    /// events of those containers.
+    pub(super) fn settle(&mut self, now: Instant) -> Vec<ProgressEvent> {
+        let is_working = |entry: &DisplayedEvent| entry.event.status == EventStatus::Working;
+        (self.entries).retain(|it| !is_working(it) || it.event.id.starts_with("Container "));
+        let mut unfinished = Vec::new();
+        for entry in self.entries.iter_mut().filter(|entry| is_working(entry)) {
+            unfinished.push(entry.event.clone());
+            entry.ended = Some(now);
+            entry.event.text = "Created";
+            entry.event.status = EventStatus::Done;
+            entry.event.details.clear();
+        }
+        unfinished
+    }
+
     pub(super) fn draw(&mut self, now: Instant) {
         let size = terminal::size(io::stderr()).unwrap_or(DEFAULT_SIZE);
         let lines = self.lines(size, now);

@@ -83,6 +83,7 @@ pub(super) async fn run(args: &Args, context: &Context) -> CommandResult {
         deployment,
     };
     if status.is_some() {
+        progress.hand_over();
         deploy::print_new_warnings(&session.deployment.before, &session.status);
         let deployment = &session.deployment;
         urls::print(context, &deployment.stack, &deployment.scope);
