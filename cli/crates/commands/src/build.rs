@@ -21,6 +21,7 @@ use wharfie_build_input::BuildRequest;
 use wharfie_client::{Body, Client, JsonLines, body_of, credentials};
 use wharfie_output as output;
 
+use crate::docker_config;
 use crate::error::CliError;
 pub(crate) use context::SentContexts;
 use progress::BuildProgress;
@@ -61,6 +62,9 @@ pub(crate) async fn build(
             .args
             .entry(SOURCE_DATE_EPOCH.to_owned())
             .or_insert(epoch);
+    }
+    for (name, value) in docker_config::settings().proxy_variables(client.endpoint()) {
+        request.args.entry(name).or_insert(value);
     }
     let text = serde_json::to_vec(request)
         .map_err(|error| CliError::new(format!("cannot encode the request: {error}")))?;

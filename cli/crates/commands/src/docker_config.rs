@@ -1,20 +1,25 @@
-//! Stores credentials where Docker does: in a credential helper, or in `config.json`.
+//! Docker's `config.json`: reads the client's settings, and stores credentials there or in a credential helper.
 //!
 //! Source: docs.docker.com, "docker login", "Credential stores"; docker/docker-credential-helpers,
 //! "Development".
+
+mod settings;
 
 use std::fs;
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::OnceLock;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
 use serde_json::{Map, Value};
 use wharfie_model::sorted_json;
+use wharfie_output as output;
 
+pub(crate) use self::settings::ClientSettings;
 use crate::error::CliError;
 
 /// Where the credentials were stored.
@@ -36,6 +41,29 @@ fn path() -> Result<PathBuf, CliError> {
     let path = folder.join("config.json");
     // The path may be a symlink to a file elsewhere.
     Ok(fs::canonicalize(&path).unwrap_or(path))
+}
+
+/// Reads the client's settings. Like Docker, it warns about a file that it cannot use, and continues without it.
+pub(crate) fn settings() -> &'static ClientSettings {
+    static SETTINGS: OnceLock<ClientSettings> = OnceLock::new();
+    SETTINGS.get_or_init(|| {
+        // A user without a home directory has no such file.
+        let Ok(path) = path() else {
+            return ClientSettings::default();
+        };
+        let parsed = match fs::read(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(ClientSettings::default()),
+            Ok(text) if text.trim_ascii().is_empty() => Ok(ClientSettings::default()),
+            text => text.and_then(|text| Ok(serde_json::from_slice(&text)?)),
+        };
+        parsed.unwrap_or_else(|error| {
+            let path = path.display();
+            output::note(format!(
+                "warning: the settings in {path} are ignored: {error}"
+            ));
+            ClientSettings::default()
+        })
+    })
 }
 
 fn read(path: &Path) -> Result<Map<String, Value>, CliError> {

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -35,6 +35,7 @@ use wharfie_syntax::source_url::redact_urls;
 
 use self::destination::Destination;
 use crate::args::{Ansi, Global, ProgressMode};
+use crate::docker_config;
 use crate::error::CliError;
 use crate::progress::Progress;
 use crate::secret_commands::SecretCommands;
@@ -423,17 +424,24 @@ impl Context {
     ) -> Result<Project, CliError> {
         let mut options = self.load_options(selection, steps, Warnings::Shown)?;
         let files = ReadOnce::new(&self.disk);
-        let project = self.load_with(&options, &files, Warnings::Shown)?;
+        let mut project = self.load_with(&options, &files, Warnings::Shown)?;
         for command in project.pending_secrets() {
             let output = self.secret_commands.output(command)?;
             options
                 .secret_outputs
                 .insert(command.secret.clone(), output);
         }
-        if options.secret_outputs.is_empty() {
-            return Ok(project);
+        if !options.secret_outputs.is_empty() {
+            project = self.load_with(&options, &files, Warnings::Hidden)?;
         }
-        self.load_with(&options, &files, Warnings::Hidden)
+        let proxies = docker_config::settings().proxy_variables(&self.endpoint()?);
+        for service in project.stack.services.values_mut() {
+            for (name, value) in &proxies {
+                let environment = &mut Arc::make_mut(&mut service.container).environment;
+                (environment.entry(name.clone())).or_insert_with(|| Some(value.clone()));
+            }
+        }
+        Ok(project)
     }
 
     fn load_with(

@@ -9,6 +9,7 @@ use tokio::join;
 use super::CommandResult;
 use crate::converge;
 use crate::docker;
+use crate::docker_config;
 use crate::error::CliError;
 use crate::nodes::KnownNodes;
 use crate::project::Context;
@@ -42,9 +43,9 @@ pub(crate) struct Args {
     /// Filter services by a property (supported filters: status)
     #[arg(long, value_name = "status=STATE", value_parser = parse_filter)]
     filter: Vec<ContainerState>,
-    /// Format output as `table`, `json`, or with a template such as `{{.Name}}` or `table {{.Name}}\t{{.Status}}`
-    #[arg(long, default_value = "table")]
-    format: RowFormat,
+    /// Format output as `table`, `json`, or with a template such as `{{.Name}}` or `table {{.Name}}\t{{.Status}}` [default: `psFormat` in Docker's config.json, or table]
+    #[arg(long)]
+    format: Option<RowFormat>,
     /// Don't truncate output
     #[arg(long)]
     no_trunc: bool,
@@ -97,6 +98,8 @@ fn parse_filter(text: &str) -> Result<ContainerState, String> {
 impl Args {
     pub(crate) async fn run(self, context: &Context) -> CommandResult {
         let project = context.project_names()?;
+        let format = row_format(self.format.as_ref())?;
+        let prints_table = !self.quiet && !self.services && format == RowFormat::Table;
         let declared = if self.orphans || !self.names.is_empty() {
             None
         } else {
@@ -107,9 +110,7 @@ impl Args {
             nodes,
             stack,
         } = match context.existing_node().await? {
-            Some(client) if self.prints_table() => {
-                Listing::with_status(&client, &project.name).await?
-            }
+            Some(client) if prints_table => Listing::with_status(&client, &project.name).await?,
             Some(client) => Listing::of_containers(&client, &project.name).await?,
             None => Listing::default(),
         };
@@ -127,14 +128,10 @@ impl Args {
         for container in &mut containers {
             mark_version(container, &stack);
         }
-        self.print(&containers, &nodes)?;
+        self.print(&containers, &nodes, &format)?;
         print_stale_containers(&containers, &nodes);
         print_service_notes(&stack, &self.names);
         Ok(ExitCode::SUCCESS)
-    }
-
-    fn prints_table(&self) -> bool {
-        !self.quiet && !self.services && self.format == RowFormat::Table
     }
 
     fn selects(&self, container: &ContainerSummary) -> bool {
@@ -152,7 +149,12 @@ impl Args {
         is_in_state && is_named
     }
 
-    fn print(&self, containers: &[ContainerSummary], nodes: &KnownNodes) -> Result<(), CliError> {
+    fn print(
+        &self,
+        containers: &[ContainerSummary],
+        nodes: &KnownNodes,
+        format: &RowFormat,
+    ) -> Result<(), CliError> {
         if self.quiet {
             containers
                 .iter()
@@ -168,10 +170,18 @@ impl Args {
                     .collect()
             };
             let render_table = || table(containers, nodes, Timestamp::now(), self.no_trunc);
-            output::result(self.format.titled_text(&TITLES, objects, render_table)?);
+            output::result(format.titled_text(&TITLES, objects, render_table)?);
         }
         Ok(())
     }
+}
+
+/// Returns the value of `--format`, or else the user's default.
+pub(super) fn row_format(option: Option<&RowFormat>) -> Result<RowFormat, CliError> {
+    option.map_or_else(
+        || docker_config::settings().ps_format(),
+        |it| Ok(it.clone()),
+    )
 }
 
 /// The node's responses that the command prints.

@@ -19,6 +19,7 @@ use wharfie_output as output;
 use super::options::{ClientEnv, ContainerOptions};
 use crate::commands::pull;
 use crate::commands::resource::repository_and_tag;
+use crate::docker_config;
 use crate::error::{CliError, CommandResult};
 use crate::exec_session::exec_error;
 use crate::project::Context;
@@ -82,7 +83,7 @@ enum PullChoice {
 
 impl Args {
     pub(super) async fn run(self, context: &Context) -> CommandResult {
-        let body = self.create.request()?;
+        let body = self.create.request(context)?;
         let client = context.node().await?;
         let created = self.create.create(context, &client, &body).await;
         // As in Docker, exit codes 125 to 127 are reserved for `run`.
@@ -93,7 +94,7 @@ impl Args {
 
 impl CreateOptions {
     /// Returns the create request, without the terminal size.
-    pub(super) fn request(&self) -> Result<CreateBody, CliError> {
+    pub(super) fn request(&self, context: &Context) -> Result<CreateBody, CliError> {
         let directory = std::env::current_dir()?;
         let env = ClientEnv {
             directory: &directory,
@@ -102,6 +103,15 @@ impl CreateOptions {
         };
         let body = self.container.request(&env);
         let mut body = body.map_err(|message| CliError::new(message).code(REFUSED))?;
+        for (name, value) in docker_config::settings().proxy_variables(&context.endpoint()?) {
+            let variables = body.config.env.get_or_insert_default();
+            if !variables
+                .iter()
+                .any(|it| it.split('=').next() == Some(&name))
+            {
+                variables.push(format!("{name}={value}"));
+            }
+        }
         if self.use_api_socket {
             // The node mounts its own socket in place of Docker's.
             let binds = body.host_config.binds.get_or_insert_default();

@@ -25,8 +25,8 @@ pub(super) struct Args {
     #[arg(short, long, value_name = "KEY=VALUE")]
     filter: Vec<Filter>,
     /// Format output as `table`, `json`, or with a template such as `{{.Names}}` or `table {{.Names}}\t{{.Status}}`
-    #[arg(long, default_value = "table", hide_default_value = true)]
-    format: RowFormat,
+    #[arg(long)]
+    format: Option<RowFormat>,
     /// Show n last created containers (includes all states)
     #[arg(short = 'n', long, value_name = "NUM", allow_negative_numbers = true)]
     last: Option<i64>,
@@ -46,8 +46,9 @@ pub(super) struct Args {
 
 impl Args {
     pub(super) async fn run(self, context: &Context) -> CommandResult {
+        let format = ps::row_format(self.format.as_ref())?;
         let containers = match context.existing_node().await? {
-            Some(client) => client.get(&self.path()).await?,
+            Some(client) => client.get(&self.path(&format)).await?,
             None => Vec::new(),
         };
         if self.quiet {
@@ -61,11 +62,11 @@ impl Args {
             containers.iter().map(object).collect()
         };
         let table = || self.table(&containers, Timestamp::now());
-        output::result(self.format.titled_text(&ps::TITLES, objects, table)?);
+        output::result(format.titled_text(&ps::TITLES, objects, table)?);
         Ok(ExitCode::SUCCESS)
     }
 
-    fn path(&self) -> String {
+    fn path(&self, format: &RowFormat) -> String {
         let filters = filters_parameter(&self.filter);
         let limit = if self.latest { Some(1) } else { self.last };
         let limit = limit
@@ -73,7 +74,7 @@ impl Args {
             .map(|limit| limit.to_string());
         let mut query = vec![("filters", filters.as_str())];
         query.extend(self.all.then_some(("all", "1")));
-        query.extend((self.size || self.format.has_field("Size")).then_some(("size", "1")));
+        query.extend((self.size || format.has_field("Size")).then_some(("size", "1")));
         query.extend(limit.iter().map(|limit| ("limit", limit.as_str())));
         url("/containers/json", &query)
     }

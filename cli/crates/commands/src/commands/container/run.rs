@@ -40,7 +40,7 @@ pub(super) struct Args {
 
 impl Args {
     pub(super) async fn run(self, context: &Context) -> CommandResult {
-        let mut body = self.create.request()?;
+        let mut body = self.create.request(context)?;
         let config = &mut body.config;
         if self.detach {
             if self.create.container.names_streams() {
