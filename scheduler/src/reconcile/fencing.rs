@@ -3,7 +3,8 @@
 //! | container | exclusive with `on_node_loss` |
 //! |---|---|
 //! | [single writer](shared::is_single_writer) on shared data | any value; `wait` by default |
-//! | has a `container_name` or a schedule | any value, but not by default |
+//! | has a schedule with `overlap: skip` or `queue` | any value; `wait` by default |
+//! | has a `container_name`, or another schedule | any value, but not by default |
 //! | any other | `wait` or `restore` |
 //!
 //! Two rules are enough. The state keeps such a container until its node reports its exit or is fenced
@@ -16,6 +17,7 @@ use wharfie_model::cluster::Secret;
 use wharfie_model::fencing::{Autonomy, Fence, NodeLossPolicy};
 use wharfie_model::id::{NodeId, TaskId};
 use wharfie_model::node::{Node, NodeState, NodeStatus};
+use wharfie_model::schedule::Overlap;
 use wharfie_model::service::Service;
 use wharfie_model::task::{DesiredState, Task};
 
@@ -27,8 +29,13 @@ use crate::state::{Change, Draft, State};
 pub fn policy(state: &State, task: &Task) -> Option<NodeLossPolicy> {
     let service = movable_service(state, task)?;
     let is_singleton = service.spec.container_name.is_some() || service.is_scheduled();
+    let schedule = service.spec.schedule.as_ref();
+    let runs_alone =
+        service.is_scheduled() && schedule.is_some_and(|it| it.overlap != Overlap::Replace);
     match service.spec.container.on_node_loss {
-        None => shared::is_single_writer(state, task).then_some(NodeLossPolicy::Wait),
+        None => {
+            (runs_alone || shared::is_single_writer(state, task)).then_some(NodeLossPolicy::Wait)
+        }
         Some(NodeLossPolicy::Replace)
             if !is_singleton && !shared::is_single_writer(state, task) =>
         {

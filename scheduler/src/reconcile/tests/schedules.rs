@@ -237,7 +237,12 @@ fn a_failed_run_is_retried_only_if_the_policy_says_so() {
 
 #[test]
 fn a_run_is_lost_with_its_node_or_continues_elsewhere() {
-    for (policy, expected) in [("", "failed"), ("restart on-failure", "completed")] {
+    for (policy, expected) in [
+        ("replace", "failed"),
+        ("replace restart on-failure", "completed"),
+        // With `overlap: skip`, the run waits for its node.
+        ("", "completed"),
+    ] {
         let mut fleet = Fleet::new("n1\nn2");
         fleet.fates.insert("v1".into(), Fate::Pulls);
         fleet.up(&format!(
@@ -319,6 +324,30 @@ fn a_run_on_a_dead_node_does_not_block_later_runs() {
         assert!(
             runs.starts_with("failed, completed, completed"),
             "{settings}: {runs}"
+        );
+    }
+}
+
+#[test]
+fn no_run_starts_while_the_last_one_may_be_running_on_a_silent_node() {
+    for (settings, meanwhile) in [
+        ("", "running; 2 skipped"),
+        ("queue", "running; 1 skipped; one waits"),
+    ] {
+        let mut fleet = Fleet::new("n1\nn2");
+        fleet.up(&format!("backup v1 every 60 {settings}"));
+        start_run(&mut fleet);
+        fleet.down("n1");
+        fleet.settle();
+        fleet.run(121);
+        assert_eq!(shown(&fleet), meanwhile);
+        fleet.back("n1");
+        fleet.settle();
+        fleet.run(61);
+        assert!(
+            shown(&fleet).starts_with("completed, completed"),
+            "{settings}: {}",
+            shown(&fleet)
         );
     }
 }
