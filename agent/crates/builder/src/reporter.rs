@@ -42,9 +42,14 @@ impl Reporter {
                 step: at(step),
                 title: self.title(title),
             },
-            BuildEvent::Output { step, text } => BuildEvent::Output {
+            BuildEvent::Output {
+                step,
+                text,
+                is_stderr,
+            } => BuildEvent::Output {
                 step: at(step),
                 text,
+                is_stderr,
             },
             BuildEvent::Done { step, cached } => BuildEvent::Done {
                 step: at(step),

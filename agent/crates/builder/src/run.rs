@@ -73,7 +73,7 @@ pub(super) async fn run(
     (step, platform): (&RunStep, &BuildPlatform),
     sources: &[Source],
     request: &BuildRequest,
-    output: &mut (dyn FnMut(&[u8]) + Send),
+    output: &mut (dyn FnMut(Stream, &[u8]) + Send),
 ) -> Result<(), BuildError> {
     let sandboxes = &sandbox.sandboxes;
     let mounts = mounts(sandbox, step, sources, request).await?;
@@ -123,7 +123,7 @@ pub(super) async fn run(
             let ContainerError::Start { message, .. } = &*error else {
                 return Err(BuildError::Container(error));
             };
-            output(format!("{message}\n").as_bytes());
+            output(Stream::Stderr, format!("{message}\n").as_bytes());
             return Err(if runs_here(&platform.architecture) {
                 BuildError::Exit(1)
             } else {
@@ -137,12 +137,16 @@ pub(super) async fn run(
     };
     let (mut stdout, mut stderr) = (WholeCharacters::default(), WholeCharacters::default());
     while let Some((stream, bytes)) = attached.next().await? {
-        output(&match stream {
-            Stream::Stdout => stdout.push(&bytes),
-            Stream::Stderr => stderr.push(&bytes),
-        });
+        output(
+            stream,
+            &match stream {
+                Stream::Stdout => stdout.push(&bytes),
+                Stream::Stderr => stderr.push(&bytes),
+            },
+        );
     }
-    output(&[stdout.finish(), stderr.finish()].concat());
+    output(Stream::Stdout, &stdout.finish());
+    output(Stream::Stderr, &stderr.finish());
     let exit = exit.await.map_err(|_| RunError::Stopped)?;
     // A fully privileged step may have modified its namespace.
     if let Some(namespace) = namespace.filter(|_| !step.is_insecure) {
@@ -153,7 +157,10 @@ pub(super) async fn run(
         Exit {
             oom_killed: true, ..
         } => {
-            output(b"the process was killed because it ran out of memory\n");
+            output(
+                Stream::Stderr,
+                b"the process was killed because it ran out of memory\n",
+            );
             Err(BuildError::Exit(137))
         }
         Exit { code, .. } => Err(BuildError::Exit(code)),

@@ -185,7 +185,11 @@ impl Job {
     /// Adds a line to the output of a step.
     pub(crate) fn log(&self, step: usize, line: &str) {
         let text = format!("{line}\n");
-        self.report(BuildEvent::Output { step, text });
+        self.report(BuildEvent::Output {
+            step,
+            text,
+            is_stderr: false,
+        });
     }
 
     fn add(&self, message: Option<StatusResponse>) {

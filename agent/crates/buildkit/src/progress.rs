@@ -25,8 +25,9 @@ pub struct Progress {
 /// The step that warnings are attached to when no other step is running. Build steps are numbered
 /// from one.
 const DEFINITION: usize = 0;
-/// The stream that all output of a step is reported on.
+/// The streams of a step's output.
 const STDOUT: i64 = 1;
+const STDERR: i64 = 2;
 /// The level that BuildKit gives to the findings of its checks.
 const WARNING_LEVEL: i64 = 1;
 
@@ -56,11 +57,15 @@ impl Progress {
                 self.steps.insert(step, (title, now));
                 status.vertexes = vec![self.vertex(step)?];
             }
-            BuildEvent::Output { step, text } => {
+            BuildEvent::Output {
+                step,
+                text,
+                is_stderr,
+            } => {
                 status.logs = vec![VertexLog {
                     vertex: self.digest(step),
                     timestamp: Some(timestamp(now)),
-                    stream: STDOUT,
+                    stream: if is_stderr { STDERR } else { STDOUT },
                     msg: text.into(),
                 }];
             }

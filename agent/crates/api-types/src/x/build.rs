@@ -26,6 +26,8 @@ pub enum BuildEvent {
     Output {
         step: usize,
         text: String,
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_stderr: bool,
     },
     Done {
         step: usize,

@@ -350,14 +350,23 @@ impl DockerProgress {
                     .into_iter()
                     .collect()
             }
-            BuildEvent::Output { step, text } if !self.is_quiet => {
+            BuildEvent::Output {
+                step,
+                text,
+                is_stderr,
+            } if !self.is_quiet => {
                 let mut lines = Vec::new();
                 if self.current != step {
                     self.current = step;
                     let title = self.titles.get(&step).cloned().unwrap_or_default();
                     lines.extend(classic_title(&title).map(|line| stream(format!("{line}\n"))));
                 }
-                lines.push(stream(text));
+                // dockerd colors it red, whether or not the client has a terminal.
+                lines.push(stream(if is_stderr {
+                    format!("\x1b[91m{text}\x1b[0m")
+                } else {
+                    text
+                }));
                 lines
             }
             BuildEvent::Done { cached: true, .. } if !self.is_quiet => {

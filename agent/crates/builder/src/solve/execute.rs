@@ -9,6 +9,7 @@ use wharfie_api_types::x::build::BuildEvent;
 use wharfie_build_input::fetch;
 use wharfie_dockerfile::plan::{Operation, Step, StepId};
 use wharfie_image::{CachedStep, DeferredContents, Digest, Durability};
+use wharfie_runtime::log::Stream;
 use wharfie_sys::clock::wall_time;
 use wharfie_sys::tasks::blocking;
 use wharfie_sys::time_format;
@@ -187,9 +188,14 @@ impl Solver<'_> {
         let mut deferred = DeferredContents::default();
         match &step.operation {
             Operation::Run(run) => {
-                let mut output = |bytes: &[u8]| {
+                let mut output = |stream, bytes: &[u8]| {
                     if let Some(text) = output.add(bytes) {
-                        self.send(BuildEvent::Output { step: number, text });
+                        let is_stderr = stream == Stream::Stderr;
+                        self.send(BuildEvent::Output {
+                            step: number,
+                            text,
+                            is_stderr,
+                        });
                     }
                 };
                 let platform = &step.platform;

@@ -148,7 +148,7 @@ fn board_event(
                 bytes: None,
             })
         }
-        BuildEvent::Output { step, text } => {
+        BuildEvent::Output { step, text, .. } => {
             let line = text
                 .trim_end()
                 .rsplit(['\n', '\r'])
@@ -191,7 +191,7 @@ impl PlainProgress {
                 self.steps.insert((name.to_owned(), step), new);
                 self.switch_to(name, step, &mut lines);
             }
-            BuildEvent::Output { step, text } => {
+            BuildEvent::Output { step, text, .. } => {
                 self.switch_to(name, step, &mut lines);
                 if let Some(step) = self.steps.get_mut(&(name.to_owned(), step)) {
                     let seconds = now.duration_since(step.started).as_secs_f64();
@@ -260,6 +260,7 @@ mod tests {
         let output = |step, text: &str| BuildEvent::Output {
             step,
             text: text.into(),
+            is_stderr: false,
         };
         let started = |step, title: &str| BuildEvent::Started {
             step,

@@ -88,9 +88,13 @@ impl RawJsonProgress {
                 self.0.insert(key(step), vertex.clone());
                 SolveStatus::Vertexes([vertex])
             }
-            BuildEvent::Output { step, text } => SolveStatus::Logs([Log {
+            BuildEvent::Output {
+                step,
+                text,
+                is_stderr,
+            } => SolveStatus::Logs([Log {
                 vertex: self.0.get(&key(step))?.digest.clone(),
-                stream: 1,
+                stream: if is_stderr { 2 } else { 1 },
                 data: BASE64_STANDARD.encode(text),
                 timestamp: now,
             }]),
