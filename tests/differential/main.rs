@@ -10,5 +10,6 @@ mod filters;
 mod intended;
 mod mounts;
 mod probe;
+mod sessions;
 #[path = "../support.rs"]
 mod support;
