@@ -11,6 +11,7 @@
 //! | [`pack`] | file tree → tar |
 //! | [`unpack`] | tar → file tree |
 //! | [`precopy`] | copies a file tree while it is in use, and then only what has changed |
+//! | [`reserve`] | the disk space that is left to running containers |
 //! | [`walk`] | directory listings and hard links, for every reader of a file tree |
 //! | [`create`] | creates files and sets their properties, for every writer of a file tree |
 //! | [`tarball`] | a tar reader that rejects ambiguous archives |
@@ -46,6 +47,7 @@
 
 pub mod decompress;
 mod parallel;
+pub mod reserve;
 pub mod tarball;
 
 #[cfg(test)]

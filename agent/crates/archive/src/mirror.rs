@@ -25,7 +25,6 @@ use nix::fcntl::{AT_FDCWD, OFlag, readlinkat};
 use nix::sys::stat::{FileStat, SFlag, fstat, mknodat};
 use nix::unistd::{LinkatFlags, linkat};
 
-pub use self::content::check_room;
 use crate::create::{Child, PRIVATE};
 use crate::pack::{MAX_DEPTH, children, reopen};
 use crate::path::file_type;

@@ -98,6 +98,7 @@ pub struct Tarball<R> {
     has_end: bool,
     /// The last name, for errors.
     name: String,
+    keeps_reserve: bool,
 }
 
 /// The extension headers that precede an entry.
@@ -121,7 +122,15 @@ impl<R: Read> Tarball<R> {
             is_tar: false,
             has_end: false,
             name: String::new(),
+            keeps_reserve: false,
         }
+    }
+
+    /// Makes [`Self::copy_content`] stop at the [reserve](crate::reserve).
+    #[must_use]
+    pub fn keeping_reserve(mut self) -> Self {
+        self.keeps_reserve = true;
+        self
     }
 
     /// Returns whether a header has been found. If not, the stream is empty.
@@ -187,6 +196,9 @@ impl<R: Read> Tarball<R> {
                     to.set_len(end.ok_or(io::ErrorKind::FileTooLarge)?)?;
                     to.seek(SeekFrom::End(0))?;
                 }
+            }
+            if self.keeps_reserve {
+                crate::reserve::check(to, read)?;
             }
             to.write_all(&buffer[..read])?;
         }

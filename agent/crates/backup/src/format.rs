@@ -163,7 +163,7 @@ pub fn unpack_volume(root: &Root, name: &str, input: impl Read + Send) -> Result
     if let Some(manifest) = manifest {
         return unpack_from_cluster(root, name, &manifest, input);
     }
-    let mut archive = Tarball::new(input);
+    let mut archive = Tarball::new(input).keeping_reserve();
     unpack_exactly(root, &mut archive)?;
     if !archive.has_begun() {
         return Err(BackupError::Empty);
@@ -239,7 +239,7 @@ pub fn read_with_images<'a>(
     images: &mut dyn io::Write,
     mut take_volume: impl FnMut(&str, &mut VolumeFiles<'_, 'a>) -> Result<(), BackupError>,
 ) -> Result<(Manifest, State), BackupError> {
-    let mut archive = Tarball::new(DigestReader::new(decompress(input)?));
+    let mut archive = Tarball::new(DigestReader::new(decompress(input)?)).keeping_reserve();
     let manifest: Manifest = json(&mut archive, MANIFEST)?;
     if manifest.version > VERSION {
         let version = manifest.version;

@@ -10,6 +10,7 @@
 mod confinement;
 mod lock_owner;
 mod process;
+mod size;
 mod stderr;
 mod tags;
 #[cfg(test)]
@@ -251,7 +252,6 @@ impl Restic {
 
     /// Restores a volume as `parent/NAME`.
     pub async fn restore(&self, snapshot: &str, name: &str, parent: &Path) -> Result<()> {
-        let help = self.read(&["restore", "--help"]).await?;
         let mut command = self.command(&[
             "restore",
             "--no-lock",
@@ -260,12 +260,7 @@ impl Restic {
             &format!("/{name}"),
         ]);
         command.arg("--target").arg(parent);
-        // Since restic 0.15.
-        command.args(
-            String::from_utf8_lossy(&help)
-                .contains("--sparse")
-                .then_some("--sparse"),
-        );
+        command.args(self.restores_holes().await?.then_some("--sparse"));
         let sandbox = self.reader().with(parent, Access::ReadWrite);
         let sandbox = sandbox.with_privileges(Privileges::AnyFile);
         self.run_in(&sandbox, command, &[]).await.map(drop)

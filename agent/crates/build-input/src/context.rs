@@ -126,7 +126,8 @@ impl TemporaryContext {
 }
 
 fn unpack(content: impl Read + Send, files: &Path) -> Result<(), ReceiveError> {
-    let mut content = decompress(content).map_err(failed)?;
+    let content = decompress(content).map_err(failed)?;
+    let mut content = wharfie_archive::reserve::Reader::new(content, files).map_err(failed)?;
     let mut start = Vec::new();
     let read = content.by_ref().take(512).read_to_end(&mut start);
     read.map_err(failed)?;

@@ -76,6 +76,9 @@ pub enum BuildError {
     Network(Arc<StepNetworkError>),
     #[error(transparent)]
     Files(Arc<FileError>),
+    /// The disk has only its reserve left.
+    #[error(transparent)]
+    Disk(Arc<std::io::Error>),
     #[error("layer {0} was removed")]
     LayerRemoved(Digest),
     #[error(transparent)]

@@ -50,7 +50,7 @@ pub struct Sandboxes {
     pub(super) client_files: CacheMounts,
     pub(super) downloads: DownloadCache,
     pub(super) defaults: ContainerDefaults,
-    temporary: PathBuf,
+    pub(super) temporary: PathBuf,
     /// Waiters for the exit of each step.
     exits: Mutex<HashMap<ContainerId, oneshot::Sender<Exit>>>,
 }

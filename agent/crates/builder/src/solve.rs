@@ -26,6 +26,7 @@ use petgraph::Direction;
 use petgraph::visit::EdgeRef as _;
 use wharfie_api_types::x::build::{BuildEvent, ProgramExit};
 use wharfie_archive::Root;
+use wharfie_archive::reserve;
 use wharfie_build_input::BuildRequest;
 use wharfie_dockerfile::ignore::Patterns;
 use wharfie_dockerfile::plan::{Operation, Plan, Step, StepId, Use};
@@ -304,7 +305,10 @@ impl<'a> Solver<'a> {
         let mut output = StepOutput::default();
         let executed = match known {
             Some(known) => self.reuse(id, step, &inputs, Keys::of(&known.key), &known.step),
-            None => self.execute(id, step, inputs, &mut output).await,
+            None => tokio::select! {
+                executed = self.execute(id, step, inputs, &mut output) => executed,
+                error = reserve::reached(&self.builder.sandboxes.temporary) => Err(BuildError::Disk(Arc::new(error))),
+            },
         };
         match executed {
             Ok((files, cached)) => {

@@ -229,7 +229,7 @@ impl Archive for SyncedFiles {
     }
 
     fn copy_content(&mut self, file: &mut std::fs::File) -> io::Result<u64> {
-        io::copy(self, file)
+        io::copy(self, &mut wharfie_archive::reserve::Writer(file))
     }
 }
 

@@ -320,7 +320,7 @@ impl ArchiveFiles {
         let copied = File::options()
             .append(true)
             .open(&*path)
-            .and_then(|mut file| io::copy(frame, &mut file));
+            .and_then(|file| io::copy(frame, &mut wharfie_archive::reserve::Writer(&file)));
         copied.map_err(|error| failed("copy a delta to", path, error))?;
         Ok(())
     }

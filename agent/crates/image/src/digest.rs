@@ -147,6 +147,14 @@ impl<T> Hashing<T> {
     }
 }
 
+impl Hashing<tempfile::NamedTempFile> {
+    /// Writes to the file, unless its disk has only the [reserve](wharfie_archive::reserve) left.
+    pub(crate) fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+        wharfie_archive::reserve::check(self.inner.as_file(), bytes.len())?;
+        io::Write::write_all(self, bytes)
+    }
+}
+
 impl<T: io::Read> io::Read for Hashing<T> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = self.inner.read(buffer)?;

@@ -148,7 +148,7 @@ fn unpack_entries<R: Read>(
     tree: &mut Tree,
     limits: LayerLimits,
 ) -> Result<(u64, R, Option<LayerSplit>), LayerError> {
-    let mut archive = Tarball::new(Splitter::new(content));
+    let mut archive = Tarball::new(Splitter::new(content)).keeping_reserve();
     let (mut count, mut size) = (0, 0_u64);
     while let Some(entry) = archive.next_entry()? {
         count += 1;

@@ -17,7 +17,7 @@
 mod delta;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::io::{self, Write as _};
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -439,7 +439,7 @@ impl PeerPull<'_> {
                 ));
             }
             let path = self.images.store.blob_path(&blob.digest);
-            let written = target.file.write_all(&chunk);
+            let written = target.file.append(&chunk);
             written.map_err(|error| failed("write", &path, error))?;
             on_bytes(target.file.length());
         }

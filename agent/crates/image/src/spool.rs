@@ -35,7 +35,7 @@ impl SpoolWriter {
     }
 
     pub(crate) fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.spool.file.as_file().write_all(bytes)?;
+        wharfie_archive::reserve::Writer(self.spool.file.as_file()).write_all(bytes)?;
         self.length
             .send_modify(|length| *length += bytes.len() as u64);
         Ok(())

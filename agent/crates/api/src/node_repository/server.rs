@@ -16,7 +16,7 @@ use nix::sys::stat::Mode;
 use serde::Serialize;
 use tokio::io::{AsyncReadExt as _, AsyncSeekExt as _, AsyncWriteExt as _, BufWriter};
 use tokio_util::io::ReaderStream;
-use wharfie_archive::mirror::check_room;
+use wharfie_archive::reserve;
 use wharfie_cluster::peer::{self, refuse};
 use wharfie_model::sha256::Sha256;
 use wharfie_sys::body::Body;
@@ -209,7 +209,7 @@ async fn write(
         return Err(ErrorKind::InvalidInput.into());
     }
     tasks::spawn_blocking(move || {
-        is_pack.then(|| check_room(&file)).transpose()?;
+        is_pack.then(|| reserve::check(&file, 1)).transpose()?;
         file.sync_all()?;
         match nix::unistd::linkat(
             AT_FDCWD,

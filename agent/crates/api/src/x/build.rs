@@ -17,6 +17,7 @@ use tokio::sync::mpsc;
 use tokio_util::io::SyncIoBridge;
 use tokio_util::sync::CancellationToken;
 use wharfie_api_types::x::build::{BuildEvent, ContextListing, MissingFiles};
+use wharfie_archive::reserve;
 use wharfie_build_input::BuildRequest;
 use wharfie_build_input::compare_context;
 use wharfie_build_input::context_delta::{self, Decoder};
@@ -119,10 +120,12 @@ pub(super) async fn receive(
     let is_delta = request.params.flag("delta");
     let unpacked = tasks::blocking::<_, io::Error>(move || {
         let _lock = lock;
+        let files = copy.files();
         let unpacked = if is_delta {
-            unpack_files(Decoder::new(body, copy.bases())?, &copy.files())
+            let body = Decoder::new(body, copy.bases())?;
+            unpack_files(reserve::Reader::new(body, &files)?, &files)
         } else {
-            unpack_files(body, &copy.files())
+            unpack_files(reserve::Reader::new(body, &files)?, &files)
         };
         remove_bases(&copy.bases())?;
         Ok(unpacked)

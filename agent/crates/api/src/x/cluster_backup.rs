@@ -329,7 +329,8 @@ fn read(
     runtime: &Handle,
 ) -> Result<(ClusterBackup, Option<File>), BackupError> {
     let mut staged_volumes = Vec::new();
-    let (manifest, state) = format::read_with_images(input, &mut images, |name, files| {
+    let mut writer = wharfie_archive::reserve::Writer(&images);
+    let (manifest, state) = format::read_with_images(input, &mut writer, |name, files| {
         let staged = runtime.block_on(volumes.stage());
         let staged = staged.map_err(io::Error::other)?;
         let root = Root::of_host(&staged.data()).map_err(io::Error::from)?;

@@ -6,15 +6,13 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::time::Instant;
 
-use crate::{parallel, sparse};
+use crate::{parallel, reserve, sparse};
 
 /// The unit of reading. Two of them fit in a CPU's cache.
 const CHUNK_BYTES: usize = 128 << 10;
 /// The unit of writing: the page size of PostgreSQL.
 const BLOCK_BYTES: usize = 8 << 10;
 const MIN_CHUNKS_PER_THREAD: usize = 32;
-/// The copy leaves a tenth of the disk to the volumes, up to this size.
-const MAX_RESERVED_BYTES: u64 = 2 << 30;
 
 pub(super) fn copy(source: &File, copy: &File, deadline: Option<Instant>) -> io::Result<()> {
     let size = source.metadata()?.len();
@@ -63,7 +61,7 @@ fn copy_chunks(
         {
             // Only filling a hole takes space.
             if [0; BLOCK_BYTES].starts_with(old) {
-                check_room(copy)?;
+                reserve::check(copy, new.len())?;
             }
             copy.write_all_at(new, at)?;
         }
@@ -76,14 +74,4 @@ pub(super) fn check_deadline(deadline: Option<Instant>) -> io::Result<()> {
         Some(deadline) if Instant::now() >= deadline => Err(io::ErrorKind::TimedOut.into()),
         Some(_) | None => Ok(()),
     }
-}
-
-/// Fails with [`io::ErrorKind::StorageFull`] if the file's disk has only the space left that is reserved for volumes.
-pub fn check_room(file: &File) -> io::Result<()> {
-    let disk = rustix::fs::fstatvfs(file)?;
-    if disk.f_bavail * disk.f_frsize < (disk.f_blocks / 10 * disk.f_frsize).min(MAX_RESERVED_BYTES)
-    {
-        return Err(io::ErrorKind::StorageFull.into());
-    }
-    Ok(())
 }

@@ -30,7 +30,7 @@ pub fn receive(
     on_pass: impl FnMut() -> io::Result<()>,
 ) -> Result<(), UnpackError> {
     let receiver = Receiver {
-        archive: Tarball::new(input),
+        archive: Tarball::new(input).keeping_reserve(),
         pool: File::open(pool).map_err(UnpackError::Store)?.into(),
         current: None,
         on_pass,

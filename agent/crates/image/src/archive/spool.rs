@@ -9,7 +9,7 @@
 //! A file that cannot be unpacked is kept as is, since the caller may not need it as a layer.
 
 use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::sync::atomic::AtomicBool;
 
 use tempfile::{NamedTempFile, TempPath};
@@ -186,7 +186,7 @@ impl<R: Read> Read for Copying<R> {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => break Err(ArchiveError::Read(error).into()),
                 Ok(read) => {
-                    let written = self.to.write_all(&buffer[..read]);
+                    let written = self.to.append(&buffer[..read]);
                     self.count_written(read);
                     let action = "write to the temporary file for";
                     break written

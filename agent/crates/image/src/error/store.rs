@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use thiserror::Error;
+use wharfie_archive::reserve::EXPLANATION;
 
 use crate::digest::Digest;
 #[cfg(target_os = "linux")]
@@ -12,7 +13,7 @@ use crate::layer::LayerError;
 /// An error while reading or writing the store.
 #[derive(Debug, Error)]
 pub enum StoreError {
-    #[error("no space left on device while {action}")]
+    #[error("no space left on device while {action} ({EXPLANATION})")]
     NoSpace { action: String },
     #[error("cannot {action} {path}")]
     Io {

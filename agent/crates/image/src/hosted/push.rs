@@ -11,7 +11,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::io::Write as _;
 use std::sync::Arc;
 
 use tempfile::{NamedTempFile, TempPath};
@@ -79,7 +78,7 @@ impl BlobUpload {
     }
 
     pub fn append(&mut self, bytes: &[u8]) -> std::io::Result<()> {
-        self.0.write_all(bytes)
+        self.0.append(bytes)
     }
 
     pub fn finish(self) -> UploadedBlob {

@@ -1,7 +1,5 @@
 //! Downloads one blob to a file, verifies its digest, and resumes after a broken connection.
 
-use std::io::Write;
-
 use tempfile::{NamedTempFile, TempPath};
 
 use super::super::digest::Hashing;
@@ -104,7 +102,7 @@ impl Registry {
                 return Err(wrong_length(blob, length).into());
             }
             let path = store.blob_path(&blob.digest);
-            let written = file.write_all(&chunk);
+            let written = file.append(&chunk);
             written.map_err(|error| RegistryError::from(failed("write", &path, error)))?;
             on_event(DownloadEvent::Received(length));
         }

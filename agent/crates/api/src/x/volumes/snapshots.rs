@@ -11,6 +11,7 @@
 
 pub(crate) mod before_update;
 pub(in crate::x) mod capture;
+mod download;
 pub(in crate::x) mod fetch;
 pub(in crate::x) mod predecessors;
 pub(in crate::x) mod restore;

@@ -24,7 +24,7 @@ use super::super::host::Chunks;
 use super::super::lease::CopyLease;
 use super::super::users::VolumeUsers;
 use super::super::wait_for_cleanup;
-use super::{internal, node_name, restic, store};
+use super::{download, internal, node_name, restic, store};
 use crate::docker::volumes::check_name;
 use crate::endpoint::body::Lines;
 use crate::error::EngineError;
@@ -170,9 +170,8 @@ async fn fetch(
         } => {
             check_name(&name)?;
             let parent = context.volumes.stage().await?;
-            restic(context, &access)?
-                .restore(&snapshot, &name, &parent.data())
-                .await?;
+            let restic = restic(context, &access)?;
+            download::run(context, &restic, (&snapshot, &name), volume, &parent.data()).await?;
             // This fails for anything but a directory.
             std::fs::rename(parent.data().join(name), staged.data()).map_err(internal)?;
         }
