@@ -142,7 +142,7 @@ fn restore(world: &World) {
     let Some((file, backup)) = world.intent.lock().backup.clone() else {
         return;
     };
-    let restore = world.command(world.home, &format!("volume restore {VOLUME} {file}"));
+    let restore = world.command(world.home, &format!("volume restore -y {VOLUME} {file}"));
     world.history.lock().restores.push(Restore {
         service: Service::Named,
         backup,

@@ -315,7 +315,7 @@ impl Trial<'_> {
         let started_at = |reader: &String| self.state(reader)["StartedAt"].clone();
         let readers = self.case.readers();
         let before: Vec<Value> = readers.iter().map(started_at).collect();
-        self.command(&format!("volume restore app_data {file}"))?;
+        self.command(&format!("volume restore -y app_data {file}"))?;
         for (reader, before) in readers.iter().zip(&before) {
             patiently(|| {
                 let fault = format!("{reader} was not restarted for the restore");

@@ -250,7 +250,7 @@ impl Trial<'_> {
         let start = self.now();
         for slot in 1..=self.stack.shards() {
             let (volume, file) = (self.stack.volume(slot), self.archive(slot));
-            self.wharfie(&format!("volume restore {volume} {file}"))?;
+            self.wharfie(&format!("volume restore -y {volume} {file}"))?;
         }
         self.ledger.restore(self.backup.clone(), start..self.now());
         Ok(())

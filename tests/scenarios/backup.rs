@@ -280,7 +280,7 @@ fn a_project_of_another_engine_is_taken_over_with_a_plan_first() {
     let backup = ["volume", "backup", "app_data", text(&file)];
     host.wharfie_with(&backup).succeeds();
     host.exec("app", "db", "rm /data/file").succeeds();
-    host.wharfie_with(&["volume", "restore", "app_data", text(&file)])
+    host.wharfie_with(&["volume", "restore", "-y", "app_data", text(&file)])
         .succeeds();
     assert_eq!(host.exec("app", "db", LOOK).stdout, DATA);
 
@@ -291,7 +291,7 @@ fn a_project_of_another_engine_is_taken_over_with_a_plan_first() {
         ("garbage", "new", "not a tar archive"),
     ] {
         fs::write(&other, content).unwrap();
-        let refused = host.wharfie_with(&["volume", "restore", volume, text(&other)]);
+        let refused = host.wharfie_with(&["volume", "restore", "-y", volume, text(&other)]);
         refused.fails_with(1).says(reason);
     }
     assert_eq!(host.exec("app", "db", LOOK).stdout, DATA);

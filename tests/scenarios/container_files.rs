@@ -58,7 +58,7 @@ fn a_download_fails_if_a_restore_or_a_removal_deletes_its_files() {
     let backup = host.path("backup").display().to_string();
     host.wharfie(&format!("volume backup app_data {backup}"))
         .succeeds();
-    let restore = format!("volume restore app_data {backup}");
+    let restore = format!("volume restore -y app_data {backup}");
     assert!(download_during(&host, &restore).is_none());
     assert!(download_during(&host, "-p app down -t 0").is_none());
     host.wharfie("volume rm app_data").succeeds();

@@ -470,7 +470,7 @@ fn a_restore_restarts_containers_that_borrow_from_a_removed_container() {
     host.wharfie(&format!("volume backup named {backup}"))
         .succeeds();
     run("exec user rmdir /sub/kept");
-    host.wharfie(&format!("volume restore named {backup}"))
+    host.wharfie(&format!("volume restore -y named {backup}"))
         .succeeds();
     run("exec user ls /sub/kept");
     run("rm -f user");
@@ -652,7 +652,7 @@ volumes: {{data: }}
     removed.says("app_data").says("app-cache-1");
     let why = first.wharfie("-p app why db");
     why.says("was lost on node node1");
-    let restore = format!("volume restore app_data {backup}");
+    let restore = format!("volume restore -y app_data {backup}");
     first.wharfie(&restore).succeeds();
     has_data(&cluster, 0, "db", "kept\n");
     first.wharfie("volume discard app_data").fails_with(1);
@@ -746,7 +746,7 @@ fn a_restored_volume_waits_for_a_late_worker_and_is_removed_with_all_its_copies(
     assert_ne!(cluster.host(2).exec("app", "db", "true").code, 0);
     let refused = cluster.host(2).compose("later", &file, "up -d");
     refused.fails_with(1).says("node rm --force node1");
-    let refused = (cluster.host(2)).wharfie(&format!("volume restore app_data {backup}"));
+    let refused = (cluster.host(2)).wharfie(&format!("volume restore -y app_data {backup}"));
     refused.fails_with(1).says("node rm --force node1");
     cluster.power_on(1);
     has_data(&cluster, 2, "db", "old\nnew\n");
@@ -1096,7 +1096,7 @@ fn a_volume_that_binds_a_directory_is_placed_with_its_files() {
     let (backup, node) = (first.path("a.tar.gz"), cluster.name(1));
     let volume = |words: &str| first.wharfie(&format!("volume {words}"));
     (volume(&format!("backup app_a {}", backup.display())).succeeds()).says("unpack it");
-    (volume(&format!("restore app_a {}", backup.display())).fails_with(1)).says("volume adopt");
+    (volume(&format!("restore -y app_a {}", backup.display())).fails_with(1)).says("volume adopt");
     volume("move app_a nowhere --dry-run").fails_with(1);
     (volume(&format!("adopt app_a {node}")).fails_with(1)).says("has no files at");
     let unpack = format!("tar -xf {} -C {directory}/a", backup.display());

@@ -61,7 +61,7 @@ fn a_global_reader_does_not_hide_the_loss_of_a_volume() {
         .wharfie("-p app why db")
         .says("was lost on node node1");
     first
-        .wharfie(&format!("volume restore app_data {backup}"))
+        .wharfie(&format!("volume restore -y app_data {backup}"))
         .succeeds();
     for service in ["db", "shipper"] {
         has_data(&cluster, 0, service, "kept\n");

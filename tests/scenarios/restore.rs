@@ -378,7 +378,7 @@ fn a_lost_volume_is_restored_on_a_node_where_its_container_can_run() {
     let first = cluster.host(0);
     first.wharfie("node rm --force node1").succeeds();
     first
-        .wharfie(&format!("volume restore app_data {backup}"))
+        .wharfie(&format!("volume restore -y app_data {backup}"))
         .succeeds();
     has_data(&cluster, 0, "db", "kept\n");
     first.wharfie("-p app down -v -t 0").succeeds();

@@ -39,7 +39,7 @@ fn a_backup_does_not_run_a_one_off_command_a_second_time() {
     let backup = host.path("data.tar.gz").display().to_string();
     host.wharfie(&format!("volume backup app_data {backup}"))
         .succeeds();
-    let restored = host.wharfie(&format!("volume restore app_data {backup}"));
+    let restored = host.wharfie(&format!("volume restore -y app_data {backup}"));
     restored.fails_with(1).says("one-off container is using it");
     host.exec("app", "db", "touch /data/go").succeeds();
     log_becomes(&host, "start\nend\n");
@@ -184,7 +184,7 @@ fn an_archive_with_zeroed_blocks_is_not_restored() {
         let mut damaged = whole.clone();
         damaged[zeroed].fill(0);
         fs::write(host.path("files/damaged"), damaged).unwrap();
-        let restore = format!("volume restore app_data {directory}/damaged");
+        let restore = format!("volume restore -y app_data {directory}/damaged");
         host.wharfie(&restore).fails_with(1);
         log_becomes(&host, "kept\n");
     }
@@ -374,7 +374,7 @@ fn a_created_container_stays_created_and_gets_the_restored_data() {
     let create = format!("container create --name later --mount {mount} busybox:1.35 cat /sub/log");
     host.wharfie(&create).succeeds();
     let backup = host.path("data.tar.gz").display().to_string();
-    for command in ["backup", "restore"] {
+    for command in ["backup", "restore -y"] {
         host.wharfie(&format!("volume {command} app_data {backup}"))
             .succeeds();
         let listed = host.wharfie("container ls -a").stdout;
@@ -507,7 +507,7 @@ fn an_archive_that_lists_a_file_twice_is_restored() {
     let archive = host.path("twice.tar").display().to_string();
     host.shell(&format!("tar -cf {archive} -C /etc group group"))
         .succeeds();
-    host.wharfie(&format!("volume restore data {archive}"))
+    host.wharfie(&format!("volume restore -y data {archive}"))
         .succeeds();
     let restored = host.path("data/volumes/data/_data/group");
     host.shell(&format!("cmp /etc/group {}", restored.display()))

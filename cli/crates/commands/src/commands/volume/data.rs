@@ -1,13 +1,13 @@
 //! `volume backup`, `restore`, `move`, `adopt` and `discard`: manage volume data.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use hyper::Method;
 use wharfie_api_types::docker::volume::VolumeInspect;
 use wharfie_api_types::x::snapshot::RestoreRequest;
 use wharfie_api_types::x::volume::{AdoptRequest, DiscardRequest, MoveRequest};
-use wharfie_client::{ApiError, escape, url};
+use wharfie_client::{ApiError, Client, escape, url};
 use wharfie_model::data::Data;
 use wharfie_output as output;
 
@@ -69,8 +69,8 @@ pub(super) struct RestoreArgs {
     /// Confirm that the volume's host is off, and restore the snapshot on another node
     #[arg(long, requires = "at", conflicts_with = "into")]
     fence: bool,
-    /// Do not prompt before a snapshot replaces data
-    #[arg(short, long, requires = "at")]
+    /// Do not prompt before data is replaced
+    #[arg(short, long)]
     yes: bool,
     /// Volume to restore; created if it does not exist
     volume: String,
@@ -103,6 +103,9 @@ impl RestoreArgs {
         let input = backup::open(file, self.passphrase)?;
         let client = context.node().await?;
         let (path, body) = (archive_path(&self.volume), backup::body_of(input)?);
+        if !self.yes && !client.is_dry_run() {
+            confirm_replacement(&client, &self.volume, file).await?;
+        }
         let running = RunningBefore::list(&client, std::slice::from_ref(&self.volume)).await?;
         (context.stops)
             .watch(&client, Stopped::Any, FailedHook::Warns)
@@ -111,6 +114,24 @@ impl RestoreArgs {
         running.warn_about_stopped(&client).await?;
         Ok(ExitCode::SUCCESS)
     }
+}
+
+/// Asks before a file replaces the data of an existing volume.
+async fn confirm_replacement(client: &Client, volume: &str, file: &Path) -> Result<(), CliError> {
+    let path = format!("/volumes/{}", escape(volume));
+    if client.get_optional::<VolumeInspect>(&path).await?.is_none() {
+        return Ok(());
+    }
+    if file == Path::new("-") {
+        let message = format!(
+            "nothing was restored: volume {volume} exists, and standard input cannot answer a prompt"
+        );
+        return Err(CliError::new(message).hint("Add -y to replace its data."));
+    }
+    super::snapshots::ask(&format!(
+        "WARNING! This will replace all data in volume {volume} with {}.",
+        file.display()
+    ))
 }
 
 /// Move volumes to another node, along with the containers that use them

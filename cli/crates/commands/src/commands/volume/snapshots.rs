@@ -171,10 +171,15 @@ pub(in crate::commands) fn confirm(
     if yes || lines.is_empty() {
         return Ok(());
     }
-    match prune::ask(&format!(
+    ask(&format!(
         "WARNING! This will discard all later changes, and restore:\n  - {}",
         lines.join("\n  - ")
-    )) {
+    ))
+}
+
+/// Fails unless the user agrees to a restore.
+pub(super) fn ask(warning: &str) -> Result<(), CliError> {
+    match prune::ask(warning) {
         Some(true) => Ok(()),
         Some(false) => Err(CliError::new("nothing was restored")),
         None => Err(
