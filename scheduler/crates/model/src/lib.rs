@@ -29,6 +29,7 @@ pub mod container;
 pub mod content;
 pub mod content_template;
 pub mod data;
+pub mod database;
 pub mod dependency;
 pub mod deployment;
 pub mod device_request;

@@ -6,9 +6,10 @@
 
 use std::collections::BTreeSet;
 
+use wharfie_model::database;
 use wharfie_syntax::diagnostic::Span;
 
-use super::{Linter, Rule, Service, known};
+use super::{Linter, Rule, Service};
 use crate::document::Node;
 use crate::short::port::exposed_tcp;
 
@@ -194,7 +195,7 @@ fn listens(service: &Service<'_>, port: u16) -> bool {
         let ports = item.as_str().and_then(exposed_tcp);
         ports.is_some_and(|ports| ports.contains(&port))
     };
-    known::database(image).is_some_and(|database| database.port == port)
+    database::of_image(image).is_some_and(|database| database.port == port)
         || service.items("ports").iter().any(is_target)
         || service.items("expose").iter().any(is_exposed)
 }

@@ -1,7 +1,9 @@
 //! Checks for published databases, privileges and plain-text secrets.
 
+use wharfie_model::database;
+
 use super::address::Url;
-use super::{Linter, Rule, Service, known};
+use super::{Linter, Rule, Service};
 use crate::document::{Node, Value};
 
 /// Sockets of container engines, which give root access to the host.
@@ -36,7 +38,7 @@ impl Linter<'_> {
 
     fn published_database(&mut self, service: &Service<'_>) {
         let image = service.image().and_then(Node::as_str).unwrap_or_default();
-        let Some(database) = known::database(image) else {
+        let Some(database) = database::of_image(image) else {
             return;
         };
         let port = database.port;

@@ -45,85 +45,6 @@ impl<'a> Reference<'a> {
     }
 }
 
-/// A stateful server.
-#[derive(Debug)]
-pub(super) struct Database {
-    /// The last component of repository names.
-    names: &'static [&'static str],
-    pub(super) port: u16,
-    /// The data directories; empty for databases that are often only a cache.
-    pub(super) data: &'static [&'static str],
-}
-
-static DATABASES: &[Database] = &[
-    Database {
-        names: &[
-            "postgres",
-            "postgresql",
-            "postgis",
-            "timescaledb",
-            "pgvector",
-        ],
-        port: 5432,
-        data: &["/var/lib/postgresql", "/bitnami/postgresql"],
-    },
-    Database {
-        names: &["mysql", "mariadb", "percona", "mysql-server"],
-        port: 3306,
-        data: &["/var/lib/mysql", "/bitnami/mysql", "/bitnami/mariadb"],
-    },
-    Database {
-        names: &["mongo", "mongodb", "mongodb-community-server"],
-        port: 27017,
-        data: &["/data/db", "/bitnami/mongodb"],
-    },
-    Database {
-        names: &["redis", "valkey", "keydb", "dragonfly"],
-        port: 6379,
-        data: &[],
-    },
-    Database {
-        names: &["memcached"],
-        port: 11211,
-        data: &[],
-    },
-    Database {
-        names: &["elasticsearch"],
-        port: 9200,
-        data: &["/usr/share/elasticsearch/data"],
-    },
-    Database {
-        names: &["opensearch"],
-        port: 9200,
-        data: &["/usr/share/opensearch/data"],
-    },
-    Database {
-        names: &["cassandra"],
-        port: 9042,
-        data: &["/var/lib/cassandra"],
-    },
-    Database {
-        names: &["couchdb"],
-        port: 5984,
-        data: &["/opt/couchdb/data"],
-    },
-    Database {
-        names: &["influxdb"],
-        port: 8086,
-        data: &["/var/lib/influxdb", "/var/lib/influxdb2"],
-    },
-    Database {
-        names: &["clickhouse", "clickhouse-server"],
-        port: 8123,
-        data: &["/var/lib/clickhouse"],
-    },
-    Database {
-        names: &["neo4j"],
-        port: 7687,
-        data: &["/data"],
-    },
-];
-
 /// Official images that define no health check.
 static WITHOUT_HEALTHCHECK: &[&str] = &[
     "alpine",
@@ -154,11 +75,18 @@ static WITHOUT_HEALTHCHECK: &[&str] = &[
     "valkey",
 ];
 
-pub(super) fn database(image: &str) -> Option<&'static Database> {
-    let name = Reference::parse(image).last_part();
-    DATABASES
-        .iter()
-        .find(|database| database.names.contains(&name))
+/// Returns the `VOLUME` in which an official image keeps its database, if the reference tells.
+pub(super) fn data_volume(image: &str) -> Option<&'static str> {
+    let reference = Reference::parse(image);
+    let major = || reference.tag?.split(['.', '-']).next()?.parse::<u32>().ok();
+    match reference.last_part() {
+        _ if !reference.is_official() => None,
+        "postgres" if major()? < 18 => Some("/var/lib/postgresql/data"),
+        "postgres" => Some("/var/lib/postgresql"),
+        "mysql" | "mariadb" => Some("/var/lib/mysql"),
+        "mongo" => Some("/data/db"),
+        _ => None,
+    }
 }
 
 /// Returns whether the image is known to define no health check. Returns false for unknown images.

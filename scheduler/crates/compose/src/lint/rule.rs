@@ -61,6 +61,7 @@ rules! {
     WindowsOnly "windows-only" Loading
 
     AnonymousDatabaseVolume "anonymous-database-volume" Check
+    ConcurrentDatabase "concurrent-database" Check
     EngineSocket "engine-socket" Check
     HealthNotAwaited "health-not-awaited" Check
     LocalhostAddress "localhost-address" Check

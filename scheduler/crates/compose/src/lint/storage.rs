@@ -2,6 +2,9 @@
 
 use std::path::Path;
 
+use wharfie_model::content_template::is_template;
+use wharfie_model::database;
+
 use super::{Linter, Rule, Service, known};
 use crate::document::Node;
 
@@ -46,10 +49,7 @@ impl Linter<'_> {
                 continue;
             };
             let path = source.as_str().unwrap_or_default();
-            if !path.starts_with('/')
-                || wharfie_model::content_template::is_template(path)
-                || self.files.exists(Path::new(path))
-            {
+            if !path.starts_with('/') || is_template(path) || self.files.exists(Path::new(path)) {
                 continue;
             }
             let details = volume.get("bind");
@@ -150,14 +150,13 @@ impl Linter<'_> {
         let Some(image) = service.image().and_then(Node::as_str) else {
             return;
         };
-        let Some(database) = known::database(image).filter(|database| !database.data.is_empty())
-        else {
+        let Some(database) = database::of_image(image).filter(|database| !database.is_cache) else {
             return;
         };
         let holds_data = |target: &str| {
             let is_related =
                 |data: &&str| target.starts_with(data) || Path::new(data).starts_with(target);
-            database.data.iter().any(is_related)
+            database.directories.iter().any(is_related)
         };
         let mut has_mount = false;
         for volume in service.items("volumes") {
@@ -166,6 +165,8 @@ impl Linter<'_> {
                 continue;
             }
             has_mount = true;
+            self.concurrent_servers(service, volume);
+            self.hidden_mount(service, image, volume);
             if volume.get_str("type") == Some("volume") && volume.get("source").is_none() {
                 let title = format!(
                     "database `{}` stores its data in an anonymous volume: `up` after `down` starts with \
@@ -190,13 +191,97 @@ impl Linter<'_> {
                 "database `{}` has no volume: its data is lost with the container",
                 service.name
             );
-            let data = database.data.first().copied().unwrap_or_default();
+            let data = known::data_volume(image).or(database.directories.first().copied());
+            let data = data.unwrap_or_default();
             let rule = Rule::DatabaseWithoutVolume;
             if let Some(warning) = self.warn(service, rule, service.key, title) {
                 warning.set_help(format!("mount a named volume at {data}"));
             }
         }
     }
+
+    /// Checks for a mount above the image's `VOLUME`, which then gets none of the data.
+    fn hidden_mount(&mut self, service: &Service<'_>, image: &str, volume: &Node) {
+        let (Some(data), Some(target)) = (known::data_volume(image), volume.get_str("target"))
+        else {
+            return;
+        };
+        let mut targets = service
+            .items("volumes")
+            .iter()
+            .filter_map(|it| it.get_str("target"));
+        if !Path::new(data).starts_with(target)
+            || targets.any(|it| Path::new(it) == Path::new(data))
+            || !has_default_directory(service)
+        {
+            return;
+        }
+        let title = format!(
+            "database `{}` stores its data in an anonymous volume: the image's `VOLUME {data}` hides that part of the mount at {target}",
+            service.name
+        );
+        if let Some(warning) = self.warn(service, Rule::AnonymousDatabaseVolume, volume.span, title)
+        {
+            warning.set_help(format!(
+                "mount it at {data}, and copy any existing data there first"
+            ));
+        }
+    }
+
+    /// Checks for settings that start two servers on one mount. A deployment also finds those of other services.
+    fn concurrent_servers<'a>(&mut self, service: &Service<'a>, volume: &Node) {
+        let Some(source) = volume.get_str("source") else {
+            return;
+        };
+        let declared = self.model.get("volumes").and_then(|it| it.get(source));
+        let subpath = volume.get("volume").and_then(|it| it.get_str("subpath"));
+        let name = declared.and_then(|it| it.get_str("name"));
+        let is_own = [Some(source), name, subpath]
+            .into_iter()
+            .flatten()
+            .any(is_template);
+        let deploy = |key| service.node.get("deploy")?.get(key);
+        let order = |key| {
+            deploy(key)?
+                .get("order")
+                .filter(|it| it.as_str() == Some("start-first"))
+        };
+        let several = |parent: Option<&'a Node>, key| {
+            let parent = parent.filter(|it| !is_own && it.get_int(key) > Some(1))?;
+            parent.get(key)
+        };
+        let replicas = several(service.node.get("deploy"), "replicas")
+            .or(several(Some(service.node), "scale"));
+        let (setting, help) = match (
+            order("update_config").or_else(|| order("rollback_config")),
+            replicas,
+        ) {
+            _ if volume.get_bool("read_only") == Some(true)
+                || service.node.get("container_name").is_some()
+                || !has_default_directory(service) =>
+            {
+                return;
+            }
+            (Some(order), _) => (order, "use `order: stop-first` for this service"),
+            (None, Some(replicas)) => (replicas, "run one replica, or give each its own volume"),
+            (None, None) => return,
+        };
+        let title = format!(
+            "database `{}` would run twice on the files in `{source}`, which corrupts them",
+            service.name
+        );
+        if let Some(warning) = self.warn(service, Rule::ConcurrentDatabase, setting.span, title) {
+            warning.set_help(help);
+        }
+    }
+}
+
+/// Returns whether nothing can have moved a database's files, or replaced its server.
+fn has_default_directory(service: &Service<'_>) -> bool {
+    ["command", "entrypoint"]
+        .iter()
+        .all(|key| service.node.get(key).is_none())
+        && service.variables().all(|(name, ..)| name != "PGDATA")
 }
 
 /// Returns whether the path has the extension of a commonly mounted file.

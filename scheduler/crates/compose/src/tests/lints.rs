@@ -215,6 +215,25 @@ fn databases_without_a_named_volume() {
         "compose.yaml:1:49 [anonymous-database-volume] database `db` stores its data in an anonymous volume: `up` after `down` starts with an empty one\n",
     );
     check(&service("volumes: ['data:/var/lib/postgresql/data']"), "");
+    let above = service("volumes: ['data:/var/lib/postgresql']");
+    check(
+        &above,
+        "compose.yaml:1:49 [anonymous-database-volume] database `db` stores its data in an anonymous volume: the image's `VOLUME /var/lib/postgresql/data` hides that part of the mount at /var/lib/postgresql\n",
+    );
+    check(&above.replace(":16", ":18"), "");
+    for (deploy, column) in [
+        ("update_config: {order: start-first}", 115),
+        ("replicas: 2", 102),
+    ] {
+        check(
+            &service(&format!(
+                "volumes: ['data:/var/lib/postgresql/data'], deploy: {{{deploy}}}"
+            )),
+            &format!(
+                "compose.yaml:1:{column} [concurrent-database] database `db` would run twice on the files in `data`, which corrupts them\n"
+            ),
+        );
+    }
     check_pedantic(
         "services: {db: {image: 'postgres:16', mem_limit: 1g, restart: always}}",
         "compose.yaml:1:12 [database-without-volume] database `db` has no volume: its data is lost with the container\n",
