@@ -48,6 +48,7 @@ pub fn firing(state: &State, now: Timestamp, validity: ReadValidity) -> Vec<Aler
     alerts.extend(updates);
     alerts.extend(failed_snapshots(state, now));
     alerts.extend(failed_backup(state));
+    alerts.extend(backups::discarded::all(state, now).map(|it| restored(&it)));
     alerts.extend(certificates::expiring(state, now, validity));
     alerts
 }
@@ -85,6 +86,7 @@ fn alert(key: String, title: String, detail: &str) -> Alert {
         title,
         detail,
         occurred_at: None,
+        is_urgent: false,
     }
 }
 
@@ -119,6 +121,17 @@ fn failed_snapshots(state: &State, now: Timestamp) -> Vec<Alert> {
     };
     let scheduled = backups::scheduled(state).into_iter();
     scheduled.filter_map(failed).collect()
+}
+
+/// New writes make a merge ever harder, so this does not wait for the delay.
+fn restored(restore: &backups::discarded::Discarded<'_>) -> Alert {
+    let key = format!("restore/{}", restore.record.spec.name);
+    let title = format!("Volume {} went back to a snapshot", restore.volume);
+    Alert {
+        occurred_at: Some(restore.at),
+        is_urgent: true,
+        ..alert(key, title, &restore.detail)
+    }
 }
 
 fn snapshot_error(status: &BackupStatus) -> Option<String> {

@@ -1,6 +1,7 @@
 //! Decides which backups are due, and which are late. The leader's API carries them out.
 
 pub mod before_update;
+pub(crate) mod discarded;
 pub mod failover;
 pub mod new_host;
 pub mod retention;
@@ -18,7 +19,7 @@ use wharfie_model::volume::Volume;
 use wharfie_syntax::value::format_duration;
 
 use crate::assignment::spec_of;
-use crate::reconcile::data::awaited;
+use crate::reconcile::data::{awaited, image_volumes};
 use crate::reconcile::{own_volumes, slot, volume_copies};
 use crate::state::State;
 
@@ -163,8 +164,13 @@ pub fn is_late(volume: &Volume, now: Timestamp) -> bool {
         .is_some_and(|policy| {
             let status = volume.backup_status();
             let since = status.latest.map_or(status.series, |it| it.at);
-            now.since(since) > policy.every.saturating_add(policy.every.max(MIN_GRACE))
+            now.since(since) > max_age(policy)
         })
+}
+
+/// Returns the age at which a snapshot's successor is late.
+fn max_age(policy: &BackupPolicy) -> Duration {
+    policy.every.saturating_add(policy.every.max(MIN_GRACE))
 }
 
 /// Returns the age of a volume's latest snapshot, such as `4m10s`.
@@ -203,6 +209,7 @@ fn is_with_repository(state: &State, volume: &Volume) -> bool {
 /// Returns one sentence for each backup that is late or has failed.
 pub fn warnings(state: &State, now: Timestamp) -> Vec<String> {
     let mut warnings = Vec::from_iter(missing_repository(state));
+    warnings.extend(image_volumes::all_warnings(state));
     for (name, (_, status)) in scheduled(state) {
         let volume = state.volumes.get(name);
         let subject = volume.map_or_else(

@@ -50,6 +50,7 @@ mod scoped;
 mod services;
 mod ui_access;
 mod volume_copy;
+pub(crate) mod writers;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -83,6 +84,7 @@ use crate::state::{Batch, Change, Draft, RequestId, State};
 pub use cluster::find_node;
 pub use command::{Command, DeployOptions, Reply};
 pub use deploy::check_limits;
+pub(crate) use deploy::storage::sets_backup;
 pub(crate) use deploy::{steps, stop_first};
 pub use error::{CommandError, NodeBusyReason};
 pub use quorum::{RaftProgress, RaftStatus};
@@ -849,6 +851,7 @@ pub(crate) fn execute(draft: &mut Draft<'_>, command: Command) -> Result<Reply, 
     fencing::check_still_replicas(draft.state(), &abandoned)?;
     let changes = draft.changes().get(first..).unwrap_or_default();
     sharing::check_authors(&before, draft.state(), changes)?;
+    writers::check(&before, draft.state(), changes)?;
     Ok(reply)
 }
 

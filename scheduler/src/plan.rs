@@ -15,6 +15,7 @@ mod followers;
 mod outlook;
 mod rollback_warnings;
 mod runs;
+pub mod shared_storage;
 mod traffic_warnings;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,7 +37,7 @@ use wharfie_model::time::Timestamp;
 use self::data_warnings::Direction;
 use self::difference::{Difference, differences};
 use crate::assignment::spec_of;
-use crate::backups::{self, failover};
+use crate::backups::{self, before_update, failover};
 use crate::control_plane::command::{Command, DeployOptions, Orphans, Reply};
 use crate::control_plane::{CommandError, execute, find_node, stop_first};
 use crate::reconcile::fencing;
@@ -172,7 +173,7 @@ pub struct Placement {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ResourcePlan {
-    /// `network`, `volume`, `secret`, `config`, or `container` for a `run` container.
+    /// `network`, `volume`, `secret`, `config`, `container` for a `run` container, or the `snapshot` of a volume.
     pub kind: String,
     pub name: String,
     pub action: String,
@@ -221,11 +222,18 @@ pub fn deployment(
     else {
         return Ok(Plan::default());
     };
-    let orphans: BTreeSet<String> = orphans.into_iter().filter(|_| keeps_orphans).collect();
     let deployed = draft.state().clone();
+    let renames = data_warnings::written_by_orphans(state, &deployed, &name, &orphans);
+    let orphans: BTreeSet<String> = orphans.into_iter().filter(|_| keeps_orphans).collect();
     outlook::settle(&mut draft);
     let mut plan = compare(state, draft.state(), &name);
     plan.resources.extend(removed_one_offs(state, &deployed));
+    let snapshots = before_update::due_between(state, &deployed, &name).into_iter();
+    plan.resources.extend(snapshots.map(|name| ResourcePlan {
+        kind: "snapshot".to_owned(),
+        name,
+        action: "create".to_owned(),
+    }));
     add_warnings(
         &mut plan,
         state,
@@ -236,6 +244,8 @@ pub fn deployment(
     add_own_restarts(&mut plan, state, &deployed, draft.state());
     for service in &mut plan.services {
         let row = deployed.service_named(&name, &service.name);
+        let own = renames.iter().filter(|(name, _)| *name == service.name);
+        service.warnings.extend(own.map(|(_, text)| text.clone()));
         if orphans.contains(&service.name) {
             service.action = Action::Orphan;
         }
@@ -333,14 +343,20 @@ pub fn warnings_of(state: &State, stack: &str, command: Command) -> Vec<String> 
     let mut draft = Draft::new(state, &mut ids, state.at);
     let direction = Direction::of(&command);
     // The leader may have a newer state, and accept the command.
-    if let Err(error) = execute(&mut draft, command) {
-        return vec![format!("cannot tell whether data is left behind: {error}")];
-    }
+    let orphans = match execute(&mut draft, command) {
+        Ok(Reply::Deployed { orphans, .. }) => orphans,
+        Ok(_) => Vec::new(),
+        Err(error) => return vec![format!("cannot tell whether data is left behind: {error}")],
+    };
     let commanded = draft.state().clone();
     if direction == Direction::Back {
         outlook::settle(&mut draft);
     }
-    let all = warnings_by_service(state, &commanded, draft.state(), stack, direction);
+    let mut all = warnings_by_service(state, &commanded, draft.state(), stack, direction);
+    for (service, warning) in data_warnings::written_by_orphans(state, &commanded, stack, &orphans)
+    {
+        all.entry(service).or_default().push(warning);
+    }
     let mut lines = Vec::new();
     for (service, warnings) in all {
         lines.extend(warnings.iter().map(|text| format!("{service}: {text}")));
@@ -588,7 +604,9 @@ pub fn without_node(
     let mut ids = IdGenerator::new(SEED);
     let mut draft = Draft::new(state, &mut ids, now);
     let mut row = (**lost).clone();
-    row.status = NodeStatus::Down;
+    if row.status != NodeStatus::Down {
+        (row.status, row.status_since) = (NodeStatus::Down, now);
+    }
     row.health
         .fence
         .get_or_insert(match fencing::command(state) {

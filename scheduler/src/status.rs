@@ -35,6 +35,9 @@ pub struct StackStatus {
     /// Networks of the stack by final name.
     pub networks: Vec<ResourceStatus>,
     pub volumes: Vec<ResourceStatus>,
+    /// The volumes that have a snapshot from right before the last deployment.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub snapshots: Vec<String>,
     /// Pulls in progress on the responding node and, in a stream, also on the nodes with the
     /// stack's containers.
     pub pulls: Vec<PullStatus>,

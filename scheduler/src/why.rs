@@ -30,13 +30,13 @@ use wharfie_model::time::Timestamp;
 
 pub use self::details::ServiceDetails;
 pub use self::scaling::Scaling;
-use crate::backups::failover;
+use crate::backups::{discarded, failover};
 use crate::reconcile::fencing;
 use crate::reconcile::gate::{Gate, gate_of_task};
 use crate::reconcile::place::{self, Avoidance, AvoidedNodes};
 use crate::reconcile::restart;
 use crate::reconcile::slot;
-use crate::reconcile::{data, disruption};
+use crate::reconcile::{data, disruption, own_volumes};
 use crate::state::State;
 use crate::status::{self, ServicePhase};
 use crate::{availability, reachability};
@@ -273,7 +273,21 @@ fn warnings(state: &State, service: &Service) -> Vec<String> {
             availability::killed(state, service)
                 .map(|slot| availability::kill_notice(service, slot)),
         )
+        .chain(data::image_volumes::warnings(state, &service.spec))
+        .chain(restores(state, service))
         .collect()
+}
+
+fn restores(state: &State, service: &Service) -> Vec<String> {
+    let all = discarded::all(state, state.at);
+    let own = all.filter(|it| own_volumes::is_used_by(state, service, it.volume));
+    own.map(|it| {
+        format!(
+            "volume {} went back to a snapshot: {}",
+            it.volume, it.detail
+        )
+    })
+    .collect()
 }
 
 fn unreachable_peers(state: &State, service: &Service) -> Vec<UnreachablePeer> {

@@ -47,7 +47,7 @@ fn an_update_is_undone_with_its_data_even_after_failed_repairs() {
     host.exec("shop", "app", "echo later >/data/rows")
         .succeeds();
     for version in ["bad1", "bad2", "bad3", "bad4"] {
-        up(version).fails_with(1);
+        up(version).fails_with(1).says("also restores shop_data");
     }
     assert_eq!(
         fs::read_dir(host.path("data/snapshots/local/shop_data"))
@@ -60,6 +60,9 @@ fn an_update_is_undone_with_its_data_even_after_failed_repairs() {
         .says("no snapshot");
     host.wharfie("-p shop rollback --with-data -y").succeeds();
     assert_eq!(content(), "v1\nlater\n");
+    host.wharfie("-p shop rollback --with-data -y")
+        .fails_with(1)
+        .says("already been rolled back");
     host.wharfie("-p shop down -v").succeeds();
 }
 

@@ -36,6 +36,7 @@ mod cycles;
 mod damage;
 mod data;
 mod data_rollback;
+mod databases;
 mod dead_hosts;
 mod delivery;
 mod docker_compose;

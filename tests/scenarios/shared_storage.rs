@@ -202,7 +202,9 @@ fn a_node_whose_storage_is_missing_or_hangs_gets_no_writer() {
         )
     };
     host.compose("other", &other("node3"), "up -d").succeeds();
-    assert_eq!(lab.up(""), 3);
+    assert_eq!(lab.up("on_node_loss: replace"), 3);
+    host.wharfie("-p app plan --without node3")
+        .says("no other node has its storage");
     host.compose("other", &other("node2"), "up -d").succeeds();
     assert_eq!(fs::read_dir(lab.storage.path("mount")).unwrap().count(), 0);
     host.wharfie("-p other down").succeeds();

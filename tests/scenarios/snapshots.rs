@@ -170,6 +170,9 @@ fn a_lost_host_is_replaced_from_its_snapshot_and_keeps_its_newer_data() {
         "volume app_data was restored",
     );
     assert_eq!(cluster.pid_of(1, "app-db-1"), None);
+    for words in ["alert ls", "-p app why db"] {
+        host.wharfie(words).says("app_data went back to a snapshot");
+    }
     wait_for(host, WORD, "saved");
     cluster.heal();
     let aside = host

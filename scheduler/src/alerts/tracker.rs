@@ -78,7 +78,7 @@ impl Tracker {
             sighting.last = now;
             let known = sent.get(&alert.key);
             let is_news = known.is_none_or(|it| alert.occurred_at > it.alert.occurred_at);
-            if is_news && has_passed(delay, sighting.first, now) {
+            if is_news && (alert.is_urgent || has_passed(delay, sighting.first, now)) {
                 due.push(Notification {
                     status: Status::Firing,
                     alert: alert.clone(),
@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     /// Plays one character a second with a delay of three: `.` is healthy, a digit is that occurrence
-    /// of a problem, and `|` is a new sender that sees nothing yet. `F` and `R` are the messages.
+    /// of a problem (9 is urgent), and `|` is a new sender that sees nothing yet. `F` and `R` are the messages.
     #[track_caller]
     fn check(seen: &str, expected: &str) {
         let at = |second: u64| Timestamp::EPOCH.plus(Duration::from_secs(second));
@@ -139,6 +139,7 @@ mod tests {
                 title: "title".to_owned(),
                 detail: format!("second {second}"),
                 occurred_at: Some(at(occurrence.into())),
+                is_urgent: occurrence == 9,
             }));
             let Some(due) = tracker.observe(&firing, &sent, at(second)).pop() else {
                 told.push('.');
@@ -155,6 +156,11 @@ mod tests {
     fn a_problem_is_sent_once_and_again_when_it_is_over() {
         check("1111111.....", "...F.....R..");
         check("1111...1111", "...F..R...F");
+    }
+
+    #[test]
+    fn an_urgent_problem_does_not_wait() {
+        check(".99...", ".F...R");
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use wharfie_model::backup::LocalSnapshot;
-use wharfie_model::deployment::{Deployment, DeploymentOutcome};
+use wharfie_model::deployment::{Deployment, DeploymentCause, DeploymentOutcome};
 use wharfie_model::stack::Stack;
 use wharfie_model::task::Task;
 use wharfie_model::time::Timestamp;
@@ -47,12 +47,11 @@ pub fn due(
         .chain(templates)
         .any(|it| it.snapshot_before_update);
     let name = &stack.name;
-    let Some(last) = history::deployments(state, name)
-        .last()
-        .filter(|_| is_declared || volumes(state, name).next().is_some())
-    else {
+    if history::deployments(state, name).next().is_none()
+        || !is_declared && volumes(state, name).next().is_none()
+    {
         return Ok(Vec::new());
-    };
+    }
     let (after, _) = preview(
         state,
         Command::Deploy {
@@ -60,10 +59,30 @@ pub fn due(
             options: options.clone(),
         },
     )?;
-    let is_update = history::deployments(&after, name)
-        .any(|it| it.number > last.number && !it.changed.is_empty());
-    let due = volumes(&after, name).filter(|it| is_update && it.node.is_some() && it.is_created);
-    Ok(due.map(|it| it.spec.name.clone()).collect())
+    Ok(due_between(state, &after, name))
+}
+
+/// Like [`due`], given the states before and right after the deployment.
+pub(crate) fn due_between(before: &State, after: &State, stack: &str) -> Vec<String> {
+    let is_update = history::deployments(before, stack)
+        .last()
+        .is_some_and(|last| {
+            history::deployments(after, stack)
+                .any(|it| it.number > last.number && !it.changed.is_empty())
+        });
+    let due = volumes(after, stack).filter(|it| is_update && it.node.is_some() && it.is_created);
+    due.map(|it| it.spec.name.clone()).collect()
+}
+
+/// Returns the volumes that have a snapshot from right before the stack's last deployment.
+pub(crate) fn taken(state: &State, stack: &str) -> Vec<String> {
+    if volumes(state, stack).next().is_none() {
+        return Vec::new();
+    }
+    let last = history::deployments(state, stack).last();
+    last.iter()
+        .flat_map(|it| it.snapshots.keys().cloned())
+        .collect()
 }
 
 /// Returns the snapshots of a volume that outlive the next one: the latest, and the one with the data
@@ -133,7 +152,14 @@ pub fn rollback_target(
     let (after, deployment) = match preview(state, command) {
         Ok((after, Reply::RolledBack { deployment, .. })) => (after, deployment),
         Ok(_) | Err(CommandError::UnknownDeployment { number: None, .. }) => {
-            return Err(refusal("there is no earlier completed deployment".into()));
+            let last = history::deployments(state, stack).last();
+            let problem = match last.map(|it| it.cause) {
+                Some(DeploymentCause::RollBack(_)) => {
+                    "the last update has already been rolled back, so `--to` must say whose data to restore"
+                }
+                Some(DeploymentCause::Up) | None => "there is no earlier completed deployment",
+            };
+            return Err(refusal(problem.into()));
         }
         Err(error) => return Err(error),
     };

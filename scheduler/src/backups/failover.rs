@@ -16,7 +16,9 @@ use wharfie_model::fencing::{Fence, NodeLossPolicy};
 use wharfie_model::id::NodeId;
 use wharfie_model::node::{Availability, Node, NodeState};
 use wharfie_model::task::{DesiredState, Task};
+use wharfie_model::time::Timestamp;
 use wharfie_model::volume::{Volume, VolumeCopy, VolumeSpec};
+use wharfie_syntax::value::format_duration;
 
 use super::retention::utc;
 use crate::assignment::spec_of;
@@ -59,6 +61,44 @@ pub fn due(state: &State) -> BTreeSet<Vec<String>> {
         .filter(is_due)
         .map(|it| group(state, &it.spec.name))
         .collect()
+}
+
+/// Checks that a snapshot of this time is recent enough to replace unavailable data without an operator.
+///
+/// # Errors
+///
+/// Fails if its successor was already [late](super::is_late) when the data became unavailable.
+pub fn check_age(state: &State, name: &str, snapshot: Timestamp) -> Result<(), CommandError> {
+    let volume = state
+        .volumes
+        .get(name)
+        .filter(|it| is_unavailable(state, it));
+    let Some((volume, policy)) = volume.and_then(|it| Some((it, it.spec.backup.as_ref()?))) else {
+        return Ok(());
+    };
+    let status = volume.backup_status();
+    // With `cluster restore`, an operator has asked for it.
+    if status.inherited.is_some() && status.latest.is_none() {
+        return Ok(());
+    }
+    let lost_at = home(state, volume).map_or(state.at, |node| node.status_since);
+    // An earlier restore has given up the changes until then.
+    let missing = lost_at.since(status.restored_at.map_or(snapshot, |at| at.max(snapshot)));
+    let limit = super::max_age(policy);
+    if missing <= limit {
+        return Ok(());
+    }
+    Err(CommandError::DataProtection {
+        problem: format!(
+            "the latest snapshot of volume {name} lacks the changes of {}, and an automatic restore gives up at most {}",
+            super::whole_seconds(missing),
+            format_duration(limit)
+        ),
+        remedy: format!(
+            "Wait for the node, or run `wharfie volume restore --at latest {}`.",
+            group(state, name).join(" ")
+        ),
+    })
 }
 
 /// Returns an unavailable volume, and the unavailable volumes that its containers tie to it.
@@ -297,7 +337,7 @@ pub(crate) fn awaited(state: &State, task: &Task) -> Option<String> {
         Some(
             match volume.backup_status().errors.get(&BackupStep::Restore) {
                 Some(error) => {
-                    format!("for volume {name} to be restored: the last attempt failed: {error}. To use another snapshot, run `wharfie volume restore --at ID`")
+                    format!("for volume {name} to be restored: the last attempt failed: {error}. To choose a snapshot yourself, run `wharfie volume restore --at latest {}`, or use `--at ID`", group(state, name).join(" "))
                 }
                 None => format!("for volume {name} to be restored from its latest snapshot"),
             },
@@ -322,11 +362,16 @@ pub fn manual_steps<'a>(
 
 /// Carries out the due restores in a plan. Returns a warning for each of the stack's volumes.
 pub(crate) fn preview(draft: &mut Draft<'_>, stack: &str) -> Vec<String> {
-    let has_backups = draft
-        .state()
+    let before = draft.state().clone();
+    let is_own = |volume: &Volume| {
+        let mut services = before.stack_services(stack);
+        volume.stack.as_deref() == Some(stack)
+            || services.any(|it| own_volumes::is_used_by(&before, it, &volume.spec.name))
+    };
+    let has_backups = before
         .volumes
         .values()
-        .any(|it| it.spec.backup.is_some() && it.stack.as_deref() == Some(stack));
+        .any(|it| it.spec.backup.is_some() && is_own(it));
     let mut warnings =
         Vec::from_iter(super::missing_repository(draft.state()).filter(|_| has_backups));
     for names in due(draft.state()) {
@@ -342,10 +387,7 @@ pub(crate) fn preview(draft: &mut Draft<'_>, stack: &str) -> Vec<String> {
             None => restore_at_once(draft, &names).map_err(|error| error.to_string()),
             Some(reason) => Err(reason.to_owned()),
         };
-        for volume in volumes
-            .iter()
-            .filter(|it| it.stack.as_deref() == Some(stack))
-        {
+        for volume in volumes.iter().filter(|it| is_own(it)) {
             let (name, age) = (
                 &volume.spec.name,
                 super::age(volume, draft.now).unwrap_or_default(),
@@ -375,7 +417,17 @@ fn missing_snapshot(state: &State, volume: &Volume) -> Option<&'static str> {
 }
 
 fn restore_at_once(draft: &mut Draft<'_>, names: &[String]) -> Result<(), CommandError> {
-    let to = Some(target(draft.state(), names, None)?);
+    let state = draft.state();
+    for name in names {
+        if let Some(latest) = state
+            .volumes
+            .get(name)
+            .and_then(|it| it.backup_status().latest)
+        {
+            check_age(state, name, latest.at)?;
+        }
+    }
+    let to = Some(target(state, names, None)?);
     set_aside(draft, names)?;
     let copy = VolumeCopy {
         id: String::new(),

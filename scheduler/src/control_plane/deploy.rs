@@ -165,6 +165,9 @@ pub(super) fn deploy_because(
         }
         skip_dependencies(draft, &stack.name, name, &selected, options.dependencies);
     }
+    if cause == DeploymentCause::Up {
+        storage::check_image_volumes(draft.state(), &stack.name, &selected)?;
+    }
     survey::record(draft, &stack, &selected, options.host_paths.as_ref())?;
     let started = match cause {
         DeploymentCause::Up => selected.clone(),

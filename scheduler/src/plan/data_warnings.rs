@@ -3,15 +3,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::sync::Arc;
 
 use wharfie_model::container::{ContainerSpec, Mount, MountSource, Sibling};
 use wharfie_model::id::ServiceId;
-use wharfie_model::service::{AnonymousVolumes, Service, ServiceMode, ServiceSpec};
+use wharfie_model::service::{AnonymousVolumes, Service, ServiceMode, ServiceSpec, UpdateOrder};
 use wharfie_model::task::DesiredState;
 use wharfie_model::volume::is_generated_name;
 
 use crate::control_plane::command::Command;
-use crate::control_plane::history;
+use crate::control_plane::{history, writers};
 use crate::reconcile::data::{self, Access};
 use crate::reconcile::{owners, slot};
 use crate::state::State;
@@ -143,11 +144,91 @@ pub(super) fn by_service(
             warnings.extend(left_by_global_service(after, new));
         }
         warnings.extend(renewed(after, new));
+        warnings.extend(data::image_volumes::warnings(after, &new.spec));
+        warnings.extend(old.and_then(|old| written_by_both_versions(after, old, new)));
         if !is_deployed && !new.is_job() && !has_anonymous_volumes(after, new) {
             warnings.extend(brought_back(before, stack, &new.spec, direction));
         }
     }
+    for (name, warning) in writers::warnings(before, after, stack) {
+        all.entry(name).or_default().push(warning);
+    }
     all
+}
+
+/// Returns a volume or a host path that the containers of both definitions write to.
+fn written_by_both(one: &ContainerSpec, other: &ContainerSpec) -> Option<String> {
+    let written = |container: &ContainerSpec| {
+        let mounts = container.mounts.iter().filter(|it| !it.read_only);
+        let volumes = mounts
+            .clone()
+            .filter_map(volume_part)
+            .map(|(name, _)| format!("volume `{name}`"));
+        let shared = mounts.filter_map(|it| match &it.source {
+            MountSource::Bind { path, .. } if container.is_shared_bind(it) => Some(path.clone()),
+            _ => None,
+        });
+        let local = data::host_paths::bind_mounts(container)
+            .filter(|it| it.is_writable)
+            .map(|it| it.path);
+        BTreeSet::from_iter(volumes.chain(shared.chain(local).map(|path| format!("`{path}`"))))
+    };
+    written(one).intersection(&written(other)).next().cloned()
+}
+
+/// Warns if `start-first` gives a second writer to files that have had only one.
+fn written_by_both_versions(after: &State, old: &Service, new: &Service) -> Option<String> {
+    let starts_first =
+        new.update_config().order == UpdateOrder::StartFirst && !new.has_automatic_update();
+    let is_running = after
+        .service_tasks(&new.id)
+        .any(|it| it.version != new.version && slot::is_serving(it));
+    let has_one_writer = data::shared::has_one_replica(&old.spec)
+        || old.is_on_each_node()
+        || !old.spec.volume_templates.is_empty();
+    if old.version == new.version
+        || !starts_first
+        || !is_running
+        || !has_one_writer
+        || new.exclusive().is_some()
+    {
+        return None;
+    }
+    let data = written_by_both(&old.spec.container, &new.spec.container)?;
+    Some(format!(
+        "with `order: start-first`, the old and the new container write to {data} at the same time"
+    ))
+}
+
+/// Warns if a new service writes to the files of an orphan, which is probably its former name.
+pub(super) fn written_by_orphans(
+    before: &State,
+    after: &State,
+    stack: &str,
+    orphans: &[String],
+) -> Vec<(String, String)> {
+    let is_running =
+        |it: &&Arc<Service>| after.service_tasks(&it.id).any(|task| slot::is_live(task));
+    let orphans = || {
+        orphans
+            .iter()
+            .filter_map(|name| after.service_named(stack, name))
+            .filter(is_running)
+    };
+    let added = after
+        .stack_services(stack)
+        .filter(|it| before.service(&it.id).is_none());
+    let warning = |new: &Arc<Service>| {
+        let text = orphans().find_map(|old| {
+            let data = written_by_both(&old.spec.container, &new.spec.container)?;
+            Some(format!(
+                "it writes to {data}, and so does the orphan `{}`: if you renamed the service, add `--remove-orphans`",
+                old.spec.name
+            ))
+        });
+        Some((new.spec.name.clone(), text?))
+    };
+    added.filter_map(warning).collect()
 }
 
 /// Warns about volumes of which a former global service has left a copy on each node.

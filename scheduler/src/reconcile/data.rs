@@ -19,6 +19,7 @@ pub mod awaited;
 pub mod bind_backups;
 pub mod devices;
 pub mod host_paths;
+pub mod image_volumes;
 pub(crate) mod inventory;
 pub mod loss;
 pub mod shared;
@@ -42,7 +43,7 @@ use crate::state::{Draft, State, is_on_node};
 
 /// Depth limit for `volumes_from`: a container may share the volumes of another that in turn shares
 /// them.
-pub(super) const MAX_SHARING_DEPTH: usize = 8;
+pub(crate) const MAX_SHARING_DEPTH: usize = 8;
 
 /// Data that a container needs, and the nodes that have it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

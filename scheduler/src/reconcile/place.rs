@@ -642,7 +642,7 @@ pub fn violates_constraints(spec: &ServiceSpec, node: &Node) -> bool {
 }
 
 /// Returns whether a node accepts new containers and meets a service's constraints.
-pub(super) fn suits(spec: &ServiceSpec, node: &Node) -> bool {
+pub(crate) fn suits(spec: &ServiceSpec, node: &Node) -> bool {
     Filter::new(spec, &[]).is_ok_and(|filter| filter.ineligible_reason(node).is_none())
 }
 

@@ -373,6 +373,9 @@ pub(crate) fn finish(draft: &mut Draft<'_>, volume: &Volume) {
     let (state, name) = (draft.state(), volume.spec.name.clone());
     let following = destination(state, &name).map(|to| followers(state, &name, to));
     let mut volume = volume.clone();
+    if crate::backups::discarded::is_total_loss(state, &volume) {
+        volume.replaced_loss_at = Some(draft.now);
+    }
     let target = volume.copy.take().and_then(|copy| copy.to);
     if let Some(backups) = volume.backups.as_mut().filter(|_| following.is_none()) {
         backups.restored_at = Some(draft.now);

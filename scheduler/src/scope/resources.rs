@@ -106,7 +106,9 @@ pub(super) fn volume(review: &mut Review<'_>, spec: &VolumeSpec) {
         storage(review, name);
     }
     // Backups fill the cluster's repository, and a shorter policy deletes the earlier ones.
-    let stored = review.state.volumes.get(name).filter(|_| !*external);
+    let is_set_here =
+        !*external || crate::control_plane::sets_backup(review.state, &review.declared.name, spec);
+    let stored = review.state.volumes.get(name).filter(|_| is_set_here);
     let has_other_backup = stored.and_then(|it| it.spec.backup.as_ref()) != backup.as_ref();
     if has_other_backup {
         review.require("a change of `backup`", GrantKind::Backups.alone());

@@ -31,7 +31,7 @@ pub(super) struct Review<'a> {
     pub(super) state: &'a State,
     pub(super) scope: &'a StackScope,
     /// The stack whose resources are created together with its services.
-    declared: &'a Stack,
+    pub(super) declared: &'a Stack,
     /// ``service `web` ``
     subject: String,
     violations: Vec<Violation>,

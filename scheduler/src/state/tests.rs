@@ -28,6 +28,7 @@ fn batch(base: u64, name: &str) -> Batch {
         is_anonymous: false,
         is_created: false,
         lost_on: None,
+        replaced_loss_at: None,
         found_on: BTreeSet::new(),
         former_nodes: BTreeSet::new(),
         copy: None,

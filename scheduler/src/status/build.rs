@@ -104,6 +104,7 @@ pub fn of(state: &State, stack: &str) -> StackStatus {
         volumes: volumes
             .map(|volume| resource(&volume.spec.name, volume.removing))
             .collect(),
+        snapshots: crate::backups::before_update::taken(state, stack),
         pulls: Vec::new(),
         removing_networks: Vec::new(),
         operation_errors: Vec::new(),

@@ -34,6 +34,7 @@ mod route_problems;
 mod route_requests;
 mod run;
 mod scoped;
+mod shared_storage;
 pub(crate) mod sources;
 mod stack_actions;
 pub(crate) mod ui_tokens;

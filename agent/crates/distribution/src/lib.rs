@@ -294,5 +294,6 @@ pub fn pin_of(images: &Images, image: &Image, text: &str) -> ImagePin {
             .and_then(Reference::digest)
             .map(ToString::to_string),
         variants: images.variants(image, text, by_digest),
+        volumes: image.config.defaults.volumes.clone(),
     }
 }

@@ -145,6 +145,7 @@ impl PeerImages {
                 digest: image.pin.digest?.parse().ok()?,
                 document: None,
                 exposed_ports: image.exposed_ports,
+                volumes: image.pin.volumes,
                 // Nodes inspect the image itself.
                 platforms: Vec::new(),
                 variants: image.pin.variants,

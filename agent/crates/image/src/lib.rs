@@ -271,6 +271,8 @@ pub struct RemoteImage {
     pub document: Option<(String, u64)>,
     /// Exposed ports, such as `80/tcp`.
     pub exposed_ports: BTreeSet<String>,
+    /// The paths of its `VOLUME` instructions.
+    pub volumes: BTreeSet<String>,
     pub platforms: Vec<Platform>,
     /// The same platforms, with the image IDs that are known.
     pub variants: Variants,
@@ -285,6 +287,7 @@ impl RemoteImage {
             id: self.id.to_string(),
             digest: Some(self.digest.to_string()),
             variants: self.variants,
+            volumes: self.volumes,
         }
     }
 }

@@ -55,6 +55,7 @@ impl ResolvedImage {
             digest: self.digest,
             document: Some(self.document),
             exposed_ports: self.config.defaults.exposed_ports,
+            volumes: self.config.defaults.volumes,
             platforms: self.platforms,
         }
     }

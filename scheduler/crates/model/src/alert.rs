@@ -19,6 +19,9 @@ pub struct Alert {
     pub detail: String,
     /// Set for a problem that can happen again before it is over. A later occurrence is sent too.
     pub occurred_at: Option<Timestamp>,
+    /// Set for an event that cannot be undone. It is sent without the receiver's delay.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_urgent: bool,
 }
 
 /// An alert that a receiver has accepted.

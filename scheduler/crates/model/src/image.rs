@@ -1,6 +1,6 @@
 //! The image that a service's image name was resolved to, and the registry of an image name.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -24,6 +24,9 @@ pub struct ImagePin {
     /// The platforms for which the image exists. Empty if they are unknown.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub variants: Variants,
+    /// The paths of its `VOLUME` instructions.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub volumes: BTreeSet<String>,
 }
 
 /// The image that a name was last resolved to.
@@ -63,6 +66,7 @@ impl ImagePin {
             id,
             digest,
             variants,
+            volumes: BTreeSet::new(),
         }
     }
 
@@ -73,10 +77,13 @@ impl ImagePin {
             || self.id == other.id && !self.known_variants().any(is_rebuilt)
     }
 
-    /// Returns whether this pin can stand in for another: it is the same image, for at least the same platforms.
+    /// Returns whether this pin can stand in for another: it is the same image, for at least the same platforms
+    /// and volumes.
     pub fn covers(&self, other: &Self) -> bool {
         let has = |platform| self.variants.contains_key(platform);
-        self.is_same(other) && other.variants.keys().all(has)
+        self.is_same(other)
+            && other.variants.keys().all(has)
+            && other.volumes.is_subset(&self.volumes)
     }
 
     /// Returns the image's IDs for all platforms, as far as they are known. An ID may appear twice.
@@ -141,9 +148,8 @@ mod tests {
         };
         let variants: Vec<_> = text.split(' ').map(variant).collect();
         ImagePin {
-            id: variants[0].1.clone().unwrap(),
-            digest: None,
-            variants: variants.into_iter().collect(),
+            variants: variants.iter().cloned().collect(),
+            ..ImagePin::new(variants[0].1.clone().unwrap(), None)
         }
     }
 

@@ -152,6 +152,9 @@ pub struct Volume {
     /// recovers or discards it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost_on: Option<String>,
+    /// When a restore last replaced data that no node had anymore.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaced_loss_at: Option<Timestamp>,
     /// Nodes with a volume of this name that the cluster does not use. Only a user overwrites or adopts such a copy.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub found_on: BTreeSet<NodeId>,
@@ -202,6 +205,7 @@ impl Volume {
             leases: Leases::default(),
             is_created: false,
             lost_on: None,
+            replaced_loss_at: None,
             found_on: BTreeSet::new(),
             former_nodes: BTreeSet::new(),
             is_anonymous: false,

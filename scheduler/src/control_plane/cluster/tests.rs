@@ -560,6 +560,7 @@ fn unbinds_and_reports_the_volumes_of_a_removed_node() {
             is_anonymous: false,
             is_created: false,
             lost_on: None,
+            replaced_loss_at: None,
             found_on: BTreeSet::new(),
             former_nodes: BTreeSet::new(),
             copy: None,

@@ -4,14 +4,17 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use wharfie_model::backup::BackupPolicy;
 use wharfie_model::container::MountSource;
 use wharfie_model::fencing::NodeLossPolicy;
 use wharfie_model::service::{DependencyCondition, ServiceMode, ServiceSpec};
 use wharfie_model::stack::Stack;
-use wharfie_model::volume::VolumeSpec;
+use wharfie_model::volume::{Volume, VolumeSpec};
 
 use crate::control_plane::error::CommandError;
+use crate::control_plane::history;
 use crate::reconcile::data::host_paths::bind_mounts;
+use crate::reconcile::data::image_volumes;
 use crate::reconcile::own_volumes;
 use crate::state::{Change, Draft, State};
 
@@ -22,7 +25,7 @@ pub(super) fn check(
 ) -> Result<(), CommandError> {
     for spec in selected.iter().filter_map(|name| stack.services.get(name)) {
         let (name, local) = (&spec.name, local_volumes(state, stack, spec));
-        let is_written_on_each_node = |it: &&&VolumeSpec| {
+        let is_written_on_each_node = |it: &&VolumeSpec| {
             spec.mode.is_on_each_node()
                 && (it.backup.is_some() || it.snapshot_before_update)
                 && !own_volumes::only_reads(&spec.container, &it.name)
@@ -53,6 +56,62 @@ pub(super) fn check(
             }
             Some(NodeLossPolicy::Restore) => check_restorable(state, stack, spec)?,
             Some(NodeLossPolicy::Wait) | None => {}
+        }
+    }
+    Ok(())
+}
+
+/// Checks the deployed services with their images, which may declare volumes that the file does not show.
+pub(super) fn check_image_volumes(
+    state: &State,
+    stack: &str,
+    selected: &BTreeSet<String>,
+) -> Result<(), CommandError> {
+    let moves = |spec: &ServiceSpec| match spec.container.on_node_loss? {
+        NodeLossPolicy::Replace => Some("replace"),
+        NodeLossPolicy::Restore => Some("restore"),
+        NodeLossPolicy::Wait => None,
+    };
+    let deployed = || {
+        state
+            .stack_services(stack)
+            .filter(|it| it.removal.is_none())
+    };
+    for (owner, policy) in deployed().filter_map(|it| Some((&it.spec, moves(&it.spec)?))) {
+        // A restore moves all containers with its volumes. Each run of a job has new anonymous ones.
+        let is_tied = |other: &ServiceSpec| {
+            let mut names = other.container.named_volumes();
+            other.name == owner.name
+                || owner.container.on_node_loss == Some(NodeLossPolicy::Restore)
+                    && names.any(|name| {
+                        owner.container.named_volumes().any(|it| it == name)
+                            && state
+                                .volumes
+                                .get(name)
+                                .is_none_or(|it| !it.spec.is_shared())
+                    })
+        };
+        let is_deployed_now =
+            |name: &String| selected.contains(name) || selected.contains(&owner.name);
+        for user in deployed()
+            .filter(|it| !it.is_job() && is_tied(&it.spec) && is_deployed_now(&it.spec.name))
+        {
+            // `volumes_from` may supply that path, which only the node can tell.
+            let container = &user.spec.container;
+            if let Some(path) =
+                image_volumes::unmounted(container).find(|_| container.volumes_from.is_empty())
+            {
+                let (path, name) = (path.display(), &user.spec.name);
+                return refuse(
+                    format!(
+                        "service {} has `on_node_loss: {policy}`, but the image of service {name} has `VOLUME {path}`, whose data stays in an anonymous volume on one node",
+                        owner.name
+                    ),
+                    &format!(
+                        "Mount a volume at exactly {path}, and copy any existing data there. If that data does not matter, mount a tmpfs."
+                    ),
+                );
+            }
         }
     }
     Ok(())
@@ -170,15 +229,19 @@ fn runs_once(stack: &Stack, spec: &ServiceSpec) -> bool {
         || dependencies.any(|it| it.condition == DependencyCondition::ServiceCompletedSuccessfully)
 }
 
-fn local_volumes<'a>(
-    state: &'a State,
-    stack: &'a Stack,
-    spec: &'a ServiceSpec,
-) -> Vec<&'a VolumeSpec> {
+/// Returns the service's volumes that are on one node, as they are after the deployment.
+fn local_volumes(state: &State, stack: &Stack, spec: &ServiceSpec) -> Vec<VolumeSpec> {
     let find = |name: &str| {
         let mut declared = stack.volumes.values().chain(spec.volume_templates.values());
-        (declared.find(|it| it.name == name && !it.external))
-            .or_else(|| Some(&state.volumes.get(name)?.spec))
+        let declared = declared.find(|it| it.name == name);
+        if let Some(own) = declared.filter(|it| !it.external) {
+            return Some(own.clone());
+        }
+        let mut known = state.volumes.get(name)?.spec.clone();
+        if let Some(external) = declared.filter(|it| sets_backup(state, &stack.name, it)) {
+            known.backup.clone_from(&external.backup);
+        }
+        Some(known)
     };
     let volumes = spec.container.named_volumes().filter_map(find);
     volumes
@@ -205,6 +268,9 @@ pub(super) fn apply_settings(
         check_repository(draft.state(), spec)?;
         apply(draft, &stack.name, &spec.name, spec)?;
     }
+    for spec in stack.volumes.values().filter(|it| it.external) {
+        apply_external(draft, &stack.name, spec)?;
+    }
     for service in stack.services.values() {
         for template in service.volume_templates.values().filter(is_due) {
             check_repository(draft.state(), template)?;
@@ -219,6 +285,54 @@ pub(super) fn apply_settings(
     Ok(())
 }
 
+/// Returns whether a stack decides on the `backup` of an external volume: it has one, or has just dropped it.
+pub(crate) fn sets_backup(state: &State, stack: &str, external: &VolumeSpec) -> bool {
+    external.backup.is_some() || deployed_backup(state, stack, &external.name).is_some()
+}
+
+fn deployed_backup<'a>(state: &'a State, stack: &'a str, volume: &str) -> Option<&'a BackupPolicy> {
+    let mut declared = history::deployments(state, stack)
+        .last()?
+        .definition
+        .volumes
+        .values();
+    declared.find(|it| it.name == volume)?.backup.as_deref()
+}
+
+/// Applies the `backup` of an external volume, which remains without an owner.
+fn apply_external(
+    draft: &mut Draft<'_>,
+    stack: &str,
+    wanted: &VolumeSpec,
+) -> Result<(), CommandError> {
+    let (state, name) = (draft.state(), &wanted.name);
+    let is_due =
+        |it: &&Arc<Volume>| it.spec.backup != wanted.backup && sets_backup(state, stack, wanted);
+    let Some(mut volume) = state.volumes.get(name).filter(is_due).cloned() else {
+        return Ok(());
+    };
+    let other = (state.stacks.keys().filter(|it| *it != stack))
+        .find(|it| volume.stack.as_ref() == Some(it) || deployed_backup(state, it, name).is_some());
+    match other {
+        Some(_) if wanted.backup.is_none() => return Ok(()),
+        Some(other) => return refuse_for_owner(name, other),
+        None => check_repository(state, wanted)?,
+    }
+    if wanted.backup.is_some() && (volume.spec.is_shared() || volume.spec.is_in_memory()) {
+        let problem = format!("volume {name} has `backup`, but it is shared or in memory");
+        return refuse(
+            problem,
+            "Remove `backup`. For a shared volume, use the snapshots of the storage system.",
+        );
+    }
+    Arc::make_mut(&mut volume)
+        .spec
+        .backup
+        .clone_from(&wanted.backup);
+    draft.push(Change::SetVolume(volume));
+    Ok(())
+}
+
 /// Gives an earlier definition the current settings of its volumes: a rollback must not end their backups.
 pub(in crate::control_plane) fn with_current_settings(state: &State, mut stack: Stack) -> Stack {
     let keep = |spec: &mut VolumeSpec, current: Option<&VolumeSpec>| {
@@ -230,6 +344,11 @@ pub(in crate::control_plane) fn with_current_settings(state: &State, mut stack: 
     };
     for spec in stack.volumes.values_mut().filter(|it| !it.external) {
         keep(spec, state.volumes.get(&spec.name).map(|it| &it.spec));
+    }
+    for spec in stack.volumes.values_mut().filter(|it| it.external) {
+        if let Some(policy) = deployed_backup(state, &stack.name, &spec.name) {
+            spec.backup = Some(Box::new(*policy));
+        }
     }
     for service in stack.services.values_mut() {
         let deployed = state.service_named(&stack.name, &service.name);
@@ -268,18 +387,24 @@ fn apply(
     wanted: &VolumeSpec,
 ) -> Result<(), CommandError> {
     let settings = |it: &VolumeSpec| (it.shared, it.backup.clone(), it.snapshot_before_update);
-    let volume = draft.state().volumes.get(name).cloned();
-    let Some(mut volume) = volume.filter(|it| settings(&it.spec) != settings(wanted)) else {
+    let Some(mut volume) = draft.state().volumes.get(name).cloned() else {
         return Ok(());
     };
-    if let Some(owner) = volume.stack.as_ref().filter(|owner| *owner != stack) {
-        if settings(wanted) == (false, None, false) {
-            return Ok(());
+    let is_same = settings(&volume.spec) == settings(wanted);
+    match volume.stack.as_ref().filter(|owner| *owner != stack) {
+        None if is_same => return Ok(()),
+        None => {}
+        Some(_) if settings(wanted) == (false, None, false) => return Ok(()),
+        // Snapshots belong to the updates of the volume's owner.
+        Some(owner) if draft.state().stacks.contains_key(owner) => {
+            return if is_same && !wanted.snapshot_before_update {
+                Ok(())
+            } else {
+                refuse_for_owner(name, owner)
+            };
         }
-        return refuse(
-            format!("volume {name} has other `x-wharfie` settings in stack {owner}"),
-            "Change them there.",
-        );
+        // The owner is down, as after a project is renamed.
+        Some(_) => Arc::make_mut(&mut volume).stack = Some(stack.to_owned()),
     }
     if volume.spec.is_shared() && !wanted.is_shared() || volume.spec.is_plain() && wanted.shared {
         let remedy = "Restore the setting, or give the volume another name.";
@@ -292,6 +417,15 @@ fn apply(
     (spec.shared, spec.backup, spec.snapshot_before_update) = settings(wanted);
     draft.push(Change::SetVolume(volume));
     Ok(())
+}
+
+fn refuse_for_owner(volume: &str, owner: &str) -> Result<(), CommandError> {
+    refuse(
+        format!("the `x-wharfie` settings of volume {volume} belong to stack {owner}"),
+        &format!(
+            "Change them there. If this project replaces that one, run `wharfie -p {owner} down` first."
+        ),
+    )
 }
 
 fn refuse(problem: String, remedy: &str) -> Result<(), CommandError> {

@@ -243,6 +243,7 @@ fn a_container_with_data_waits_for_its_node() {
             is_anonymous: false,
             is_created: false,
             lost_on: None,
+            replaced_loss_at: None,
             found_on: BTreeSet::new(),
             former_nodes: BTreeSet::new(),
             copy: None,

@@ -525,6 +525,10 @@ described_endpoints! {
         Paths = POST "/x/host/paths",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,
             request: Json<Vec<String>>, response: Json<Listing>;
+        /// Reports why this host cannot use shared storage at the given paths.
+        Storage = POST "/x/host/storage",
+            state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,
+            request: Json<Vec<String>>, response: Json<BTreeMap<String, String>>;
         /// Lists the removed containers of a stack whose logs this host keeps.
         FormerContainers { name } = GET "/x/host/former/{name}",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,

@@ -169,6 +169,7 @@ mod tests {
                 title: "Down".to_owned(),
                 detail: "``` <!channel> & @everyone".to_owned(),
                 occurred_at: None,
+                is_urgent: false,
             },
             since: Timestamp::from_nanos(1_000_000_000),
         };

@@ -73,6 +73,7 @@ async fn send(
             title: "This is a test".to_owned(),
             detail: "someone ran `wharfie alert test`; nothing is wrong".to_owned(),
             occurred_at: None,
+            is_urgent: false,
         },
         since: wall_time(),
     };

@@ -18,6 +18,7 @@ use wharfie_model::network::NetworkSpec;
 use wharfie_model::scope::StackScope;
 use wharfie_model::service::ServiceSpec;
 use wharfie_model::stack::Stack;
+use wharfie_model::volume::{Volume, VolumeSpec};
 
 use super::image_resolution::{Baseline, Resolution, ResolvedImages};
 use super::pull_override::FilePolicies;
@@ -535,6 +536,13 @@ pub(super) fn check_name(stack: &Stack, name: &str) -> Result<(), EngineError> {
     )))
 }
 
+/// A volume with settings is also taken over from a project that is down.
+fn is_adopted(state: &State, known: &Volume, wanted: &VolumeSpec, stack: &str) -> bool {
+    let has_settings = wanted.shared || wanted.backup.is_some() || wanted.snapshot_before_update;
+    (known.stack.as_ref())
+        .is_none_or(|owner| has_settings && owner != stack && !state.stacks.contains_key(owner))
+}
+
 /// Warns about existing volumes that the project will adopt.
 fn unowned_volumes(state: &State, stack: &Stack, selected: &BTreeSet<String>) -> Vec<String> {
     let services = selected.iter().filter_map(|name| stack.services.get(name));
@@ -544,7 +552,7 @@ fn unowned_volumes(state: &State, stack: &Stack, selected: &BTreeSet<String>) ->
     let declared = stack.volumes.values().filter(|spec| !spec.external);
     declared
         .filter(|spec| mounted.contains(spec.name.as_str()))
-        .filter(|spec| (state.volumes.get(&spec.name)).is_some_and(|known| known.stack.is_none()))
+        .filter(|spec| (state.volumes.get(&spec.name)).is_some_and(|known| is_adopted(state, known, spec, &stack.name)))
         .map(|spec| {
             format!(
                 "volume {} already exists, and now belongs to this project: `down -v` removes it. Use `external: true` to keep an existing volume.",

@@ -40,7 +40,7 @@ use crate::{Context, proxy};
 /// Timeout for a node's response. A network file system may hang, in which case its node counts as
 /// unresponsive.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
-const MAX_PARALLEL_CALLS: usize = 64;
+pub(super) const MAX_PARALLEL_CALLS: usize = 64;
 
 /// Returns whether a request comes from another machine than this node.
 pub(super) fn is_from_afar(request: &ApiRequest) -> bool {

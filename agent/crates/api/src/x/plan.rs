@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use scheduler::control_plane::command::Command;
-use scheduler::control_plane::history;
+use scheduler::control_plane::{find_node, history};
 use scheduler::plan;
 use wharfie_api_types::x::stack::{DeployRequest, DeploymentSummary, PlanAnswer};
 use wharfie_model::container::{HealthTest, PullPolicy};
@@ -13,7 +13,7 @@ use wharfie_model::stack::Stack;
 use wharfie_sys::clock::wall_time;
 
 use super::deploy::Prepared;
-use super::{delivery, image_resolution};
+use super::{delivery, image_resolution, shared_storage};
 use crate::Context;
 use crate::endpoint::body::Json;
 use crate::error::EngineError;
@@ -133,14 +133,18 @@ fn missing_images(
 }
 
 /// `GET /x/stacks/{name}/without/{node}`
-pub(super) fn without_node(
+pub(super) async fn without_node(
     context: &Context,
     name: &str,
     node: &str,
 ) -> ApiResult<Json<PlanAnswer>> {
     let state = context.state();
-    let plan = plan::without_node(&state, name, node, wall_time().max(state.at))
+    let lost = find_node(&state, node).map_err(EngineError::from)?;
+    let mut plan = plan::without_node(&state, name, node, wall_time().max(state.at))
         .map_err(EngineError::from)?;
+    let problems =
+        shared_storage::problems(context, &plan::shared_storage::paths(&state, &plan)).await;
+    plan::shared_storage::correct(&state, &mut plan, &lost.id, &problems);
     Ok(Json(PlanAnswer {
         plan,
         ..PlanAnswer::default()

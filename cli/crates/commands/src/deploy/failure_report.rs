@@ -178,7 +178,7 @@ pub(super) fn hint(causes: &[&ServiceStatus], status: &StackStatus) -> String {
         .filter(|service| service.can_roll_back)
         .map(|service| service.name.as_str())
         .collect();
-    let way_back = match names.as_slice() {
+    let mut way_back = match names.as_slice() {
         [] => return details_hint(causes, status),
         [name] => format!("`wharfie rollback {name}` reverts it to its previous version."),
         names => format!(
@@ -186,6 +186,12 @@ pub(super) fn hint(causes: &[&ServiceStatus], status: &StackStatus) -> String {
             names.join(" ")
         ),
     };
+    if !status.snapshots.is_empty() {
+        way_back += &format!(
+            " That keeps the data as it is now. `wharfie rollback --with-data` also restores {} from the snapshot taken before this update.",
+            status.snapshots.join(" and ")
+        );
+    }
     if causes.iter().all(|cause| failed_rollout(cause).is_some()) {
         return way_back;
     }

@@ -255,7 +255,7 @@ fn snapshot_problem(spec: &VolumeSpec, value: &Node) -> Option<Problem> {
 }
 
 fn backup_problem(spec: &VolumeSpec) -> Option<Problem> {
-    if spec.external {
+    if spec.external && is_template(&spec.name) {
         Some(EXTERNAL)
     } else if spec.is_shared() {
         Some((

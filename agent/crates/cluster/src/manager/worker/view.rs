@@ -83,6 +83,7 @@ fn build(node: &Arc<Node>, assignment: &Assignment, statuses: &Statuses) -> Stat
             is_anonymous: false,
             is_created: false,
             lost_on: None,
+            replaced_loss_at: None,
             found_on: BTreeSet::new(),
             former_nodes: BTreeSet::new(),
             copy: None,

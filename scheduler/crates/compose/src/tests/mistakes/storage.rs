@@ -17,7 +17,7 @@ fn a_volume_setting_without_its_effect_is_an_error() {
         ),
         ("", "shared: true", "needs a directory"),
         ("", "snapshot: true", "must be `before-update`"),
-        ("external: true,", "backup: {every: 1h}", "external"),
+        ("external: true,", "snapshot: before-update", "external"),
         (
             "driver: rclone,",
             "snapshot: before-update",

@@ -40,6 +40,9 @@ pub(in crate::x) async fn run(
     let (mut plan, mut downloads) = (Vec::new(), BTreeMap::<NodeId, Vec<_>>::new());
     for (volume, name) in sources {
         let (snapshot, warnings) = choose(&recorded, &snapshots, &name, request.at.as_deref())?;
+        if request.at.is_none() {
+            failover::check_age(&state, &name, snapshot.at)?;
+        }
         let (node, overwrites) = place(&state, &context.node, &volume, &targets, &request)?;
         let others = snapshot
             .contents

@@ -1,0 +1,68 @@
+//! Finds the restores that have left acknowledged writes behind, for alerts and `why`.
+
+use std::time::Duration;
+
+use wharfie_model::time::Timestamp;
+use wharfie_model::volume::Volume;
+
+use super::failover::SET_ASIDE_LABEL;
+use crate::state::State;
+
+/// How long a restore is reported if there is no former copy, whose removal would end the report.
+const REPORT_DURATION: Duration = Duration::from_hours(24);
+
+/// A volume that went back to a snapshot because its data was unavailable.
+pub(crate) struct Discarded<'a> {
+    pub(crate) volume: &'a str,
+    /// The volume with the former data, or else the restored one.
+    pub(crate) record: &'a Volume,
+    pub(crate) at: Timestamp,
+    /// What has become of the later changes, and what to do.
+    pub(crate) detail: String,
+}
+
+pub(crate) fn all(state: &State, now: Timestamp) -> impl Iterator<Item = Discarded<'_>> {
+    let volumes = state.volumes.values().filter(|it| !it.removing);
+    volumes.filter_map(move |it| set_aside(state, it).or_else(|| without_copy(it, now)))
+}
+
+/// Returns whether a restore of this volume replaces data of which no node has a copy.
+pub(crate) fn is_total_loss(state: &State, volume: &Volume) -> bool {
+    let status = volume.backup_status();
+    let is_its_copy = |other: &Volume| {
+        other.spec.labels.get(SET_ASIDE_LABEL) == Some(&volume.spec.name)
+            && Some(other.created_at) > status.restored_at
+    };
+    // After `cluster restore`, there is no snapshot of its own yet.
+    volume.lost_on.is_some()
+        && status.latest.is_some()
+        && !state.volumes.values().any(|it| is_its_copy(it))
+}
+
+fn set_aside<'a>(state: &State, aside: &'a Volume) -> Option<Discarded<'a>> {
+    let volume = aside.spec.labels.get(SET_ASIDE_LABEL)?;
+    let (name, node) = (
+        &aside.spec.name,
+        state.nodes.get(aside.node.as_ref()?)?.name(),
+    );
+    Some(Discarded {
+        volume,
+        record: aside,
+        at: aside.created_at,
+        detail: format!(
+            "the later changes are only in volume {name} on node {node}. Recover what you need from it, and then run `wharfie volume rm {name}`"
+        ),
+    })
+}
+
+fn without_copy(volume: &Volume, now: Timestamp) -> Option<Discarded<'_>> {
+    let at = volume
+        .replaced_loss_at
+        .filter(|at| now.since(*at) < REPORT_DURATION)?;
+    Some(Discarded {
+        volume: &volume.spec.name,
+        record: volume,
+        at,
+        detail: "the later changes are lost, because no node has the former data".to_owned(),
+    })
+}
