@@ -11,9 +11,10 @@ use super::{listeners, peers, registry, session};
 use crate::support::root;
 
 /// The files that bind a socket only to send from it, or to talk to the kernel.
-const CLIENTS: [&str; 8] = [
+const CLIENTS: [&str; 9] = [
     "cluster/src/acme/dns/exchange.rs",
     "dns/src/upstream.rs",
+    "ingress/src/connection.rs",
     "network/src/loopback_proxy/udp.rs",
     "network/src/repair.rs",
     "network/src/table_monitor.rs",

@@ -21,6 +21,8 @@ use super::meter::Meters;
 #[derive(Debug)]
 pub(super) struct Backend {
     pub(super) address: SocketAddr,
+    /// The local ports of ended relays. Each new connection takes one, so the list stays short.
+    pub(super) spare_ports: Mutex<Vec<u16>>,
     peer_state: watch::Sender<PeerState>,
     /// Spares the requests of a healthy container the lock.
     has_failures: AtomicBool,
@@ -46,6 +48,7 @@ impl Backend {
     pub(super) fn new(address: SocketAddr) -> Arc<Self> {
         Arc::new(Self {
             address,
+            spare_ports: Mutex::default(),
             peer_state: watch::Sender::new(PeerState::Alive),
             has_failures: AtomicBool::new(false),
             failures: Mutex::default(),

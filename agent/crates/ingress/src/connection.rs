@@ -8,9 +8,11 @@
 //!
 //! The side that closes a connection first keeps its port for a minute (`TIME_WAIT`). A client that
 //! abandons 500 requests a second would use up the node's ports, so the kernel is told to forget a
-//! closed connection as soon as the container has acknowledged its end.
+//! closed connection as soon as the container has acknowledged its end. That does not
+//! work for a relay, which stays open after its client's end. The next connection takes over its port.
 
 use std::io::{self, IoSlice};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::{AsRawFd, RawFd};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -23,7 +25,7 @@ use nix::errno::Errno;
 use nix::libc;
 use nix::sys::socket::{setsockopt, sockopt};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 use wharfie_model::assignment::PeerState;
 
@@ -60,7 +62,7 @@ pub(super) enum RequestError {
 pub(super) async fn connect(backend: &Arc<Backend>) -> Result<ContainerStream, RequestError> {
     let connected = tokio::select! {
         biased;
-        connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(backend.address)) => connected,
+        connected = timeout(CONNECT_TIMEOUT, open(backend)) => connected,
         () = backend.becomes(PeerState::Suspect) => return Err(RequestError::Connect),
     };
     let stream = connected.map_err(|_| RequestError::Connect)?;
@@ -74,9 +76,6 @@ pub(super) async fn connect(backend: &Arc<Backend>) -> Result<ContainerStream, R
         ) => RequestError::Exhausted(cause),
         _ => RequestError::Connect,
     })?;
-    // The connection also works without these options.
-    let _ = stream.set_nodelay(true);
-    let _ = setsockopt(&stream, Linger2, &-1);
     let watched = backend.clone();
     Ok(ContainerStream {
         stream,
@@ -84,7 +83,37 @@ pub(super) async fn connect(backend: &Arc<Backend>) -> Result<ContainerStream, R
         death: Some(async move { watched.becomes(PeerState::Dead).await }.boxed()),
         is_refused: false,
         is_relay: false,
+        ended_port: None,
     })
+}
+
+async fn open(backend: &Backend) -> io::Result<TcpStream> {
+    let spare_port = backend.spare_ports.lock().pop();
+    if spare_port.is_some()
+        && let Ok(stream) = open_from(spare_port, backend.address).await
+    {
+        return Ok(stream);
+    }
+    open_from(None, backend.address).await
+}
+
+/// Opens a connection that keeps no port if it is dropped without a shutdown, even during the handshake.
+///
+/// Linux replaces a connection in `TIME_WAIT` only for a socket that asks for its port, and only if both
+/// have `SO_REUSEADDR`. Source: `tcp_twsk_unique` in net/ipv4/tcp_ipv4.c.
+pub(super) async fn open_from(port: Option<u16>, address: SocketAddr) -> io::Result<TcpStream> {
+    let (socket, any) = match address {
+        SocketAddr::V4(_) => (TcpSocket::new_v4()?, IpAddr::V4(Ipv4Addr::UNSPECIFIED)),
+        SocketAddr::V6(_) => (TcpSocket::new_v6()?, IpAddr::V6(Ipv6Addr::UNSPECIFIED)),
+    };
+    // The connection also works without these options.
+    let _ = socket.set_nodelay(true);
+    let _ = socket.set_reuseaddr(true);
+    let _ = setsockopt(&socket, Linger2, &-1);
+    if let Some(port) = port {
+        socket.bind(SocketAddr::new(any, port))?;
+    }
+    socket.connect(address).await
 }
 
 /// A connection to a container.
@@ -97,6 +126,8 @@ pub(super) struct ContainerStream {
     is_refused: bool,
     /// Whether one direction may end before the other.
     is_relay: bool,
+    /// The local port, once the ingress has ended its direction.
+    ended_port: Option<u16>,
 }
 
 impl AsRawFd for ContainerStream {
@@ -168,6 +199,9 @@ impl Drop for ContainerStream {
             // The connection is closed either way.
             let _ = self.stream.set_zero_linger();
         }
+        if let Some(port) = self.ended_port {
+            self.backend.spare_ports.lock().push(port);
+        }
     }
 }
 
@@ -227,6 +261,7 @@ impl AsyncWrite for ContainerStream {
             // hyper drops the stream next. `TCP_LINGER2` has no effect on a socket that is still open.
             return Poll::Ready(Ok(()));
         }
+        self.ended_port = self.stream.local_addr().ok().map(|it| it.port());
         Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }
@@ -237,6 +272,24 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
+
+    #[tokio::test]
+    async fn relays_that_their_clients_end_do_not_use_up_the_ports() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let backend = Backend::new(listener.local_addr().unwrap());
+        let mut ports = std::collections::BTreeSet::new();
+        for _ in 0..100 {
+            let mut relay = connect(&backend).await.unwrap().into_relay();
+            let (mut container, from) = listener.accept().await.unwrap();
+            ports.insert(from.port());
+            relay.shutdown().await.unwrap();
+            assert_eq!(container.read(&mut [0]).await.unwrap(), 0);
+            drop(container);
+            assert_eq!(relay.read(&mut [0]).await.unwrap(), 0);
+        }
+        // Another program may share a port, which then cannot be taken over.
+        assert!(ports.len() < 50, "{ports:?}");
+    }
 
     #[tokio::test]
     async fn a_response_is_read_even_if_the_container_stops_reading() {

@@ -31,7 +31,7 @@ use wharfie_model::http_url::HttpUrl;
 use wharfie_sys::{host_network, tasks};
 
 use super::body::SharedBody;
-use super::connection::CONNECT_TIMEOUT;
+use super::connection::{CONNECT_TIMEOUT, open_from};
 use super::container_body::ContainerBody;
 use super::reply::{Reply, retry_later};
 use super::retry::{Clients, Outgoing};
@@ -247,11 +247,8 @@ async fn ask_outside(
 async fn connect(addresses: Vec<SocketAddr>) -> Result<TcpStream, String> {
     let mut reason = "its name has no address".to_owned();
     for address in addresses {
-        reason = match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
-            Ok(Ok(stream)) => {
-                let _ = stream.set_nodelay(true);
-                return Ok(stream);
-            }
+        reason = match timeout(CONNECT_TIMEOUT, open_from(None, address)).await {
+            Ok(Ok(stream)) => return Ok(stream),
             Ok(Err(error)) => format!("{address}: {error}"),
             Err(_) => format!("{address} does not respond"),
         };
@@ -266,8 +263,8 @@ where
     let handshake = http1::handshake::<_, SharedBody>(TokioIo::new(stream)).await;
     let (mut sender, connection) = handshake.map_err(|error| error.to_string())?;
     tasks::spawn(async move {
-        // The request reports when the connection ends.
-        let _ = connection.await;
+        // The request reports when the connection ends. A shutdown would keep its port for a minute.
+        let _ = connection.without_shutdown().await;
     });
     let request = Request::from_parts(parts, SharedBody::default());
     let response = sender.send_request(request).await;
