@@ -14,7 +14,7 @@ use wharfie_model::content::{ContentSpec, SecretBytes, StoredContent};
 use wharfie_model::content_template::{
     self, ContainerData, NodeData, PlatformData, ServiceData, TaskData, TemplateInputs, is_template,
 };
-use wharfie_model::service::ServiceSpec;
+use wharfie_model::service::{NO_STACK, ServiceSpec, swarm_name};
 use wharfie_model::task::Task;
 use wharfie_model::template_budget::OverBudget;
 
@@ -51,10 +51,7 @@ pub(crate) fn filled_for_slot(stack: &str, spec: &ServiceSpec, slot: u32) -> Arc
     }
     let data = ContainerData {
         service: ServiceData {
-            name: format!(
-                "{stack}_{}",
-                spec.pre_start_of.as_ref().unwrap_or(&spec.name)
-            ),
+            name: swarm_name(stack, spec.pre_start_of.as_ref().unwrap_or(&spec.name)),
             labels: spec.labels.clone(),
             ..ServiceData::default()
         },
@@ -177,7 +174,9 @@ pub(crate) fn container_data(state: &State, spec: &ServiceSpec, task: &Task) -> 
     ContainerData {
         service: ServiceData {
             id: main.map_or(&task.service, |main| &main.id).to_string(),
-            name: service.map_or_else(String::new, |service| service.full_name()),
+            name: service.map_or_else(String::new, |it| {
+                swarm_name(it.stack.as_deref().unwrap_or(NO_STACK), &it.spec.name)
+            }),
             labels: main.map_or(spec, |main| &main.spec).labels.clone(),
         },
         node: node.map(|node| NodeData {

@@ -42,6 +42,15 @@ pub const NO_STACK: &str = "default";
 /// Label that is `True` for a `run` container.
 pub const ONE_OFF_LABEL: &str = "com.docker.compose.oneoff";
 
+/// Returns the name of a stack's service in Docker's commands and in templates.
+pub fn swarm_name(stack: &str, service: &str) -> String {
+    if stack == NO_STACK {
+        service.to_owned()
+    } else {
+        format!("{stack}_{service}")
+    }
+}
+
 /// Returns the image labels that containers inherit: all except those that name a project, stack or
 /// service. Using a service's image does not make a container part of that service.
 pub fn inherited_labels(of_image: &BTreeMap<String, String>) -> BTreeMap<String, String> {

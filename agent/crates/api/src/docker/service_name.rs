@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use wharfie_model::service::{NO_STACK, STACK_LABEL, Service};
+use wharfie_model::service::{NO_STACK, STACK_LABEL, Service, swarm_name};
 
 use crate::error::{EngineError, bad_request};
 
@@ -67,10 +67,7 @@ impl ServiceName {
 
     /// Returns the service's name in Docker.
     pub(crate) fn full(&self) -> String {
-        match self.namespace() {
-            Some(stack) => format!("{stack}_{}", self.service),
-            None => self.service.clone(),
-        }
+        swarm_name(&self.stack, &self.service)
     }
 }
 
