@@ -4,9 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use wharfie_model::service::{
-    Dependency, DependencyCondition, NO_STACK, STACK_LABEL, Service, ServiceSpec,
-};
+use wharfie_model::id::NO_STACK;
+use wharfie_model::service::{Dependency, DependencyCondition, STACK_LABEL, Service, ServiceSpec};
 use wharfie_model::sha256::Sha256;
 use wharfie_model::stack::COMPOSE_VERSION;
 use wharfie_model::task::Task;

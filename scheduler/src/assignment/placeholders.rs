@@ -14,7 +14,8 @@ use wharfie_model::content::{ContentSpec, SecretBytes, StoredContent};
 use wharfie_model::content_template::{
     self, ContainerData, NodeData, PlatformData, ServiceData, TaskData, TemplateInputs, is_template,
 };
-use wharfie_model::service::{NO_STACK, ServiceSpec, swarm_name};
+use wharfie_model::id::NO_STACK;
+use wharfie_model::service::{ServiceSpec, swarm_name};
 use wharfie_model::task::Task;
 use wharfie_model::template_budget::OverBudget;
 

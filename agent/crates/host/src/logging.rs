@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use wharfie_image::Image;
 use wharfie_model::assignment::AssignedTask;
 use wharfie_model::container::LogDriver;
+use wharfie_model::id::NO_STACK;
 use wharfie_model::log_driver::{self, LogOptionError, TagValues};
-use wharfie_model::service::{NO_STACK, PROJECT_LABEL, STACK_LABEL, inherited_labels};
+use wharfie_model::service::{PROJECT_LABEL, STACK_LABEL, inherited_labels};
 use wharfie_runtime::log::LogForwarding;
 use wharfie_runtime::{LogFiles, LogOptions};
 

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::http_route::wildcard;
-use crate::service::NO_STACK;
+use crate::id::NO_STACK;
 
 /// The one stack that a deployer may build, deploy and read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::container::{ContainerSpec, PublishedPort};
 use super::http_route::HttpRoute;
-use super::id::{NetworkId, ServiceId};
+use super::id::{NO_STACK, NetworkId, ServiceId};
 use super::network::Attachment;
 use super::rebalance::Rebalance;
 use super::rollout::Rollout;
@@ -37,8 +37,6 @@ pub(crate) const DEPENDS_ON_LABEL: &str = "com.docker.compose.depends_on";
 /// `docker stack` label that holds a resource's stack.
 pub const STACK_LABEL: &str = "com.docker.stack.namespace";
 
-/// The stack for services that do not belong to any stack in Docker.
-pub const NO_STACK: &str = "default";
 /// Label that is `True` for a `run` container.
 pub const ONE_OFF_LABEL: &str = "com.docker.compose.oneoff";
 

@@ -8,7 +8,8 @@
 
 use std::collections::BTreeMap;
 
-use wharfie_model::service::{NO_STACK, STACK_LABEL, Service, swarm_name};
+use wharfie_model::id::NO_STACK;
+use wharfie_model::service::{STACK_LABEL, Service, swarm_name};
 
 use crate::error::{EngineError, bad_request};
 
