@@ -227,6 +227,16 @@ fn an_automatic_restore_does_not_take_a_snapshot_that_was_late() {
 }
 
 #[test]
+fn only_a_node_that_is_down_is_to_be_fenced() {
+    let (mut fleet, volumes) = (restorable(), ["shop_data".to_owned()]);
+    let refusal = |fleet: &Fleet| format!("{:?}", failover::check_fenced(&fleet.state, &volumes));
+    assert!(refusal(&fleet).contains("has become available"));
+    let node = volume(&fleet).node.clone().unwrap();
+    fleet.down(node.as_str());
+    assert!(refusal(&fleet).contains("wharfie node fence"));
+}
+
+#[test]
 fn a_restore_is_reported_until_the_former_data_is_removed() {
     let urgent = |fleet: &Fleet| {
         let mut all = alerts::firing(&fleet.state, fleet.now, |_| None);
