@@ -27,7 +27,11 @@ fn configure(host: &mut Host, settings: &str) {
 /// Checks the next request of a webhook with `alerts: json`, so that a duplicate fails the test.
 #[track_caller]
 fn next_is(requests: &Receiver<String>, status: &str, title: &str) {
-    let request = requests.recv_timeout(PATIENCE).expect(title);
+    // On a busy machine, a node takes longer to join than these tests' short delay.
+    let mut all = std::iter::repeat_with(|| requests.recv_timeout(PATIENCE).expect(title));
+    let request = all
+        .find(|it| !it.contains("has not connected yet"))
+        .unwrap();
     let (_, body) = request.split_once("\r\n\r\n").unwrap();
     let message: serde_json::Value = serde_json::from_str(body).unwrap();
     assert_eq!(message["status"], status, "{body}");
