@@ -73,6 +73,8 @@ fn a_database_keeps_its_files_to_itself_and_in_its_volume() {
         assert_ne!(ran.code, 0, "{ran}");
         ran.says(refusal);
     }
+    let left = host.wharfie("container ls -aq").succeeds();
+    assert_eq!(left.stdout.lines().count(), 1, "{left}");
     host.compose("app", FILE, "run --rm db true").succeeds();
     assert_eq!(host.state("app-db-1").pid, pid);
     host.compose("app", &renamed, "up -d --remove-orphans")

@@ -20,7 +20,7 @@ use wharfie_model::container::ContainerSpec;
 use wharfie_model::database;
 use wharfie_model::id::{NodeId, ServiceId};
 use wharfie_model::service::{Service, UpdateOrder};
-use wharfie_model::task::DesiredState;
+use wharfie_model::task::{DesiredState, TaskState};
 
 use self::files::Files;
 use super::CommandError;
@@ -214,9 +214,11 @@ fn writers<'a>(state: &'a State, service: &'a Service) -> Vec<(Files, Writer<'a>
         let last = slot::last(state, service, slot).filter(|it| it.version == service.version);
         (slot, service.version, last.and_then(|it| it.node.as_ref()))
     });
-    let running = state
-        .service_tasks(&service.id)
-        .filter(|it| fencing::may_be_running(it));
+    // A container that is stopped or removed before it has started writes nothing.
+    let running = state.service_tasks(&service.id).filter(|it| {
+        fencing::may_be_running(it)
+            && (it.desired == DesiredState::Running || it.status.state > TaskState::Ready)
+    });
     let running = running.map(|it| (it.slot, it.version, it.node.as_ref()));
     let mut slots = BTreeMap::<(Files, u64), BTreeSet<u32>>::new();
     let writer = |(slot, version, node): (u32, u64, Option<&'a NodeId>)| {
