@@ -82,6 +82,54 @@ fn a_database_keeps_its_files_to_itself_and_in_its_volume() {
     host.wharfie("-p app down -v").succeeds();
 }
 
+/// The leader cannot see that these containers are servers, or that they have the same files.
+#[test]
+fn a_node_starts_no_second_server_under_another_name_or_path() {
+    let host = Host::new();
+    import(&host);
+    let script = host.path("postgres").display().to_string();
+    let link = host.path("link").display().to_string();
+    let changes = ["--change", r#"CMD ["sh","-c","postgres"]"#];
+    host.import("busybox", "mine:1", &changes);
+    host.shell(&format!(
+        "printf '#!/bin/sh\\nsleep 1000\\n' >{script} && chmod +x {script}"
+    ))
+    .succeeds();
+    let run = |name: &str, source: &str, image: &str| {
+        host.wharfie(&format!(
+            "container run -d --name {name} -v {script}:/bin/postgres -v {source}:/var/lib/postgresql/data {image}"
+        ))
+    };
+    run("first", "data", "postgres:15").succeeds();
+    let inspected = host.wharfie("volume inspect -f {{.Mountpoint}} data");
+    let directory = inspected.succeeds().stdout.trim().to_owned();
+    host.shell(&format!("ln -s {directory} {link}")).succeeds();
+    host.wharfie(&format!(
+        "volume create -o type=none -o o=bind -o device={directory} alias"
+    ))
+    .succeeds();
+    for (index, (source, image)) in [
+        ("data", "mine:1"),
+        (directory.as_str(), "postgres:15"),
+        (link.as_str(), "mine:1"),
+        ("alias", "postgres:15"),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let ran = run(&format!("second{index}"), source, image);
+        assert_ne!(ran.code, 0, "{ran}");
+        ran.says("first and second").says("would both write");
+    }
+    run("apart", "other", "mine:1").succeeds();
+    host.wharfie("container rm -f first").succeeds();
+    run("next", &link, "mine:1").succeeds();
+    let all = host.wharfie("container ls -aq").succeeds().stdout;
+    host.wharfie(&format!("container rm -f {}", all.replace('\n', " ")))
+        .succeeds();
+    host.wharfie("volume rm alias data other").succeeds();
+}
+
 /// The disks have 24 MiB, of which 2.4 MiB are reserved.
 #[test]
 fn restores_moves_and_images_leave_the_reserve_free() {

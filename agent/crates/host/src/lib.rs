@@ -15,6 +15,7 @@
 //! | [`leases`] | renews the leases of containers that must not run twice |
 //! | [`share`] | volumes of other containers, files of images |
 //! | [`hidden_files`] | the files that an image's `VOLUME` hides |
+//! | [`databases`] | keeps a second server off the files of a running database |
 //! | [`hosts`] | the contents of `/etc/hosts` (pure) |
 //! | [`reachability`] | probes of the overlay networks |
 //! | [`serving`] | checks that the HTTP ingress and the containers listen for their clients |
@@ -45,6 +46,7 @@ mod api_socket;
 mod balancers;
 mod bind_copy;
 mod connections;
+mod databases;
 mod exiting;
 mod hidden_files;
 mod hook;
@@ -129,6 +131,7 @@ pub struct LinuxHost {
     event_tx: mpsc::Sender<HostEvent>,
     /// The running containers that this process has started or adopted.
     running: Mutex<BTreeMap<ContainerId, RunningContainer>>,
+    databases: databases::Servers,
     /// The last assignment.
     announced_tx: watch::Sender<Arc<Assignment>>,
     /// The last assignment without the unreachable containers, for [`balancers`].
@@ -160,6 +163,7 @@ impl LinuxHost {
             drivers,
             event_tx: event_tx.clone(),
             running: Mutex::default(),
+            databases: databases::Servers::default(),
             announced_tx: watch::Sender::default(),
             routing_tx,
             applied_tx: watch::Sender::default(),

@@ -120,7 +120,7 @@ impl LinuxHost {
             )
             .await;
         let pid = created.map_err(|error| start_error(&error))?.pid;
-        let started = self.connect_and_open(run, pid).await;
+        let started = self.connect_and_open(run, &defaults, pid).await;
         match started {
             Ok((started_at, ports)) => {
                 let warnings = self.drivers.containers.warnings(&task.container);
@@ -176,8 +176,10 @@ impl LinuxHost {
     async fn connect_and_open(
         &self,
         run: &Run,
+        image: &ImageDefaults,
         pid: u32,
     ) -> Result<(Timestamp, BTreeMap<String, u16>), OpError> {
+        self.claim_database(run, image, pid).await?;
         let id = &run.task.container;
         let ports = match self.connect(run, pid).await {
             Ok(ports) => ports,
@@ -344,6 +346,9 @@ impl LinuxHost {
                 ImageDefaults::default()
             }
         };
+        if let Err(error) = self.claim_database(run, &defaults, pid).await {
+            warn!(container = %id, error = error.reason, "cannot reserve the files of a running database");
+        }
         // The managers keep the last report, so this is no reason to fail a running container.
         let borrowed_volumes = self.borrowed_volumes(run).await.unwrap_or_else(|error| {
             warn!(%error, "cannot read which volumes a running container borrows");
@@ -412,6 +417,7 @@ impl LinuxHost {
         {
             probe.abort();
         }
+        self.databases.release(container);
         self.drivers.dns.stop(container).await;
         let disconnected = self.drivers.networks.disconnect(container).await;
         let wiped = self.drivers.secrets.remove(container).await;

@@ -165,7 +165,8 @@ impl Containers {
         Ok(bundle.layers)
     }
 
-    fn spec(&self, id: &ContainerId) -> Result<Spec, ContainerError> {
+    /// Returns the OCI configuration that the container was prepared with.
+    pub fn spec(&self, id: &ContainerId) -> Result<Spec, ContainerError> {
         let directory = self.directory(id);
         self.require_exists(id)?;
         record::read(&directory, record::CONFIG)?

@@ -39,7 +39,7 @@ const fn database(
 
 #[rustfmt::skip]
 static DATABASES: &[Database] = &[
-    database(&["postgres", "postgresql", "postgis", "timescaledb", "pgvector"], &["postgres", "postmaster"], 5432,
+    database(&["postgres", "postgresql", "postgis", "timescaledb", "pgvector"], &["postgres", "postmaster", "pg_ctl"], 5432,
         &["/var/lib/postgresql/data", "/var/lib/postgresql/18/docker", "/bitnami/postgresql"]),
     database(&["mysql", "mariadb", "percona", "mysql-server"], &["mysqld", "mariadbd", "mysqld_safe"], 3306,
         &["/var/lib/mysql", "/bitnami/mysql", "/bitnami/mariadb"]),
@@ -58,14 +58,21 @@ static DATABASES: &[Database] = &[
 
 /// The options with which these servers take another data directory.
 const DIRECTORY_OPTIONS: [&str; 4] = ["-D", "--datadir", "--dbpath", "--dir"];
-/// With these options, a server's program does not serve its files.
-const IDLE_OPTIONS: [&str; 6] = [
+/// With these arguments, a server's program does not serve its files. The last ones are modes of `pg_ctl`.
+const IDLE_OPTIONS: [&str; 13] = [
     "--help",
     "--version",
     "-V",
     "--sentinel",
     "--initialize",
     "--initialize-insecure",
+    "init",
+    "initdb",
+    "logrotate",
+    "promote",
+    "reload",
+    "status",
+    "stop",
 ];
 
 /// How a container relates to a database.
@@ -128,6 +135,33 @@ pub fn usage(container: &ContainerSpec) -> Option<Usage<'_>> {
         is_server,
         is_cache: database.is_cache,
     })
+}
+
+/// Returns the [`Usage::directories`] of a server, given the entrypoint, the command and the environment of its image.
+/// Returns none for any other container.
+pub fn served(
+    container: &ContainerSpec,
+    entrypoint: &[String],
+    cmd: &[String],
+    env: &[String],
+) -> Vec<String> {
+    let mut merged = container.clone();
+    if let Some(directory) = env.iter().find_map(|it| it.strip_prefix("PGDATA=")) {
+        (merged.environment.entry("PGDATA".into())).or_insert_with(|| Some(directory.into()));
+    }
+    let own = container.command.as_deref().unwrap_or_default();
+    let takes_cmd = own.first().is_none_or(|it| it.starts_with('-'));
+    let command = [if takes_cmd { cmd } else { &[] }, own].concat();
+    // An unknown entrypoint most likely executes its arguments.
+    let of_image = [[entrypoint, &command].concat(), command];
+    let of_image = (of_image.into_iter()).filter(|_| container.entrypoint.is_none());
+    let mut commands = of_image.map(Some).chain([container.command.clone()]);
+    let found = commands.find_map(|command| {
+        merged.command = command;
+        let usage = usage(&merged).filter(|it| it.is_server)?;
+        Some(usage.directories.into_iter().map(Into::into).collect())
+    });
+    found.unwrap_or_default()
 }
 
 /// Only directories with a database's name count: any program may use `/data` or `/data/db`.
@@ -227,6 +261,7 @@ mod tests {
             "",
             "-c,fsync=on",
             "postgres",
+            "sh,-c,pg_ctl start -w; sleep 100",
             "sh,-c,chown a b && A=/b exec gosu postgres /bin/postgres",
         ] {
             check(
@@ -241,6 +276,7 @@ mod tests {
             "bash",
             "sh,-c,pg_dump postgres | gzip",
             "postgres,--version",
+            "pg_ctl,status",
         ] {
             check("postgres", command, "/x", sees);
         }
@@ -257,6 +293,28 @@ mod tests {
         );
         for target in ["/data", "/data/db", "/var/lib", "/"] {
             check("mine", "", target, "");
+        }
+    }
+
+    #[test]
+    fn the_command_of_an_image_counts_whatever_its_name() {
+        let words = |text: &str| Vec::from_iter(text.split_whitespace().map(String::from));
+        for (entrypoint, cmd, command, expected) in [
+            ("/init.sh", "postgres", "", "/own"),
+            ("/init.sh", "postgres", "-c fsync=on", "/own"),
+            ("postgres", "", "-D /other", "/other"),
+            ("/init.sh", "postgres", "psql", ""),
+            ("/init.sh", "postgres", "--version", ""),
+            ("", "nginx", "", ""),
+        ] {
+            let container = ContainerSpec {
+                image: "mine".into(),
+                command: (!command.is_empty()).then(|| words(command)),
+                ..ContainerSpec::default()
+            };
+            let env = words("PGDATA=/own");
+            let found = served(&container, &words(entrypoint), &words(cmd), &env);
+            assert_eq!(found.concat(), expected, "{entrypoint} {cmd} {command}");
         }
     }
 

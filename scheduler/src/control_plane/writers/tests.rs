@@ -8,7 +8,9 @@ use wharfie_model::service::ServiceSpec;
 use wharfie_model::stack::Stack;
 
 use crate::control_plane::CommandError;
-use crate::control_plane::command::{Command, DeployOptions, Orphans, Reply, Volumes};
+use crate::control_plane::command::{
+    Command, DeployOptions, Orphans, Reply, RunningContainers, Volumes,
+};
 use crate::control_plane::tests::world::{World, node, stack};
 use crate::plan;
 
@@ -75,7 +77,17 @@ fn run(world: &mut World, command: &str) -> Result<Reply, CommandError> {
     let Ok(Reply::ContainerCreated { id, .. }) = created else {
         panic!("{created:?}");
     };
-    world.command(Command::StartContainer { container: id })
+    let container = id.clone();
+    let started = world.command(Command::StartContainer { container });
+    if started.is_err() {
+        let removal = Command::RemoveContainer {
+            container: id,
+            running: RunningContainers::Skip,
+            volumes: Volumes::Keep,
+        };
+        world.command(removal).unwrap();
+    }
+    started
 }
 
 #[test]

@@ -15,6 +15,8 @@ pub const PATH: &str = "/proc/thread-self/mountinfo";
 #[derive(Debug, PartialEq, Eq)]
 pub struct MountEntry {
     pub id: u64,
+    /// The directory that is mounted.
+    pub root: Location,
     /// Absolute, with all symbolic links resolved.
     pub mount_point: PathBuf,
     /// Whether mounts and unmounts under this mount propagate to its peers (mount_namespaces(7)).
@@ -23,6 +25,41 @@ pub struct MountEntry {
     pub file_system: String,
     /// The comma-separated options of the file system, as opposed to the options of this mount.
     pub super_options: String,
+}
+
+/// A path within a file system. It is the same through every symbolic link and bind mount.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Location {
+    /// `MAJOR:MINOR`.
+    device: String,
+    path: PathBuf,
+}
+
+/// Returns where an absolute path leads. Its last components need not exist yet.
+#[cfg(target_os = "linux")]
+pub fn locate(path: &std::path::Path) -> io::Result<Location> {
+    use std::os::unix::fs::OpenOptionsExt as _;
+
+    let mut options = fs::File::options();
+    options
+        .read(true)
+        .custom_flags(nix::fcntl::OFlag::O_PATH.bits());
+    let file = match (options.open(path), path.parent().zip(path.file_name())) {
+        (Err(error), Some((parent, name))) if error.kind() == io::ErrorKind::NotFound => {
+            let mut location = locate(parent)?;
+            location.path.push(name);
+            return Ok(location);
+        }
+        (opened, _) => opened?,
+    };
+    let (id, real) = (mount_id(&file)?, real_path(&file)?);
+    let mount = read()?.into_iter().find(|it| it.id == id);
+    let location = mount.and_then(|mut mount| {
+        let below = real.strip_prefix(&mount.mount_point).ok()?;
+        mount.root.path.push(below);
+        Some(mount.root)
+    });
+    location.ok_or_else(|| io::Error::other("its mount is not in the mount table"))
 }
 
 /// Returns all mounts, in mount order.
@@ -50,13 +87,19 @@ pub fn parse(table: &[u8]) -> Vec<MountEntry> {
     let entry = |line: &[u8]| {
         let mut fields = line.split(|byte| *byte == b' ');
         let id = std::str::from_utf8(fields.next()?).ok()?.parse().ok()?;
-        let mount_point = OsString::from_vec(unescape(fields.nth(3)?)).into();
+        let text = |field| String::from_utf8_lossy(field).into_owned();
+        let path = |field| PathBuf::from(OsString::from_vec(unescape(field)));
+        let root = Location {
+            device: text(fields.nth(1)?),
+            path: path(fields.next()?),
+        };
+        let mount_point = path(fields.next()?);
         let optional_fields = fields.by_ref().skip(1).take_while(|field| *field != b"-");
         let peer_groups = optional_fields.filter(|field| field.starts_with(b"shared:"));
         let is_shared = peer_groups.count() > 0;
-        let text = |field| String::from_utf8_lossy(field).into_owned();
         Some(MountEntry {
             id,
+            root,
             mount_point,
             is_shared,
             file_system: text(fields.next()?),
@@ -98,11 +141,15 @@ mod tests {
     #[test]
     fn reads_escaped_mount_points_and_their_propagation() {
         let table = b"36 35 98:0 / /mnt/a\\040b rw master:2 shared:7 - ext4 /dev/x rw
-37 36 0:1 / /mnt/a\\134c rw master:7 - tmpfs shared:1 rw
+37 36 98:0 / /mnt/a\\134c rw master:7 - tmpfs shared:1 rw
 broken
 ";
         let entry = |id, path: &str, is_shared, file_system: &str| MountEntry {
             id,
+            root: Location {
+                device: "98:0".to_owned(),
+                path: "/".into(),
+            },
             mount_point: path.into(),
             is_shared,
             file_system: file_system.to_owned(),
