@@ -44,6 +44,10 @@ fn a_database_keeps_its_files_to_itself_and_in_its_volume() {
         .succeeds()
         .says(warning);
     host.wharfie("volume ls").says(warning);
+    let nested = above.replace("postgresql']", "postgresql', '/var/lib/postgresql/data']");
+    host.compose("app", &nested, "plan")
+        .says(warning)
+        .says("because the service puts");
     host.wharfie("-p app down -v").succeeds();
 
     host.compose("app", FILE, "up -d")

@@ -33,14 +33,14 @@ pub fn are_relevant(stack: &Stack, spec: &ServiceSpec) -> bool {
         })
 }
 
-/// Returns a warning for each anonymous volume that hides part of a mount with snapshots.
+/// Returns a warning for each anonymous volume, the image's or the service's, that hides part of a mount with snapshots.
 pub(crate) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
     let container = &spec.container;
-    let warning = |path: PathBuf| {
+    let warning = |(path, owner): (PathBuf, &str)| {
         let outer = container
             .mounts
             .iter()
-            .filter(|it| path.starts_with(&it.target));
+            .filter(|it| path.starts_with(&it.target) && absolute(&it.target) != path);
         let data = match &outer
             .max_by_key(|it| it.target.len())
             .filter(|it| !it.read_only)?
@@ -59,11 +59,15 @@ pub(crate) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
             | MountSource::Tmpfs { .. } => return None,
         };
         Some(format!(
-            "the snapshots of {data} lack the data in {0}, because the image's `VOLUME` puts it in an anonymous volume: mount a volume at {0}, and copy the data there",
+            "the snapshots of {data} lack the data in {0}, because {owner} puts it in an anonymous volume: mount a volume at {0}, and copy the data there",
             path.display()
         ))
     };
-    unmounted(container).filter_map(warning).collect()
+    let declared = (container.mounts.iter())
+        .filter(|it| matches!(it.source, MountSource::Anonymous { .. }))
+        .map(|it| (absolute(&it.target), "the service"));
+    let of_image = unmounted(container).map(|path| (path, "the image's `VOLUME`"));
+    of_image.chain(declared).filter_map(warning).collect()
 }
 
 /// Returns the [`warnings`] of all services, each after the service's name.
