@@ -280,14 +280,17 @@ fn headline(why: &Why) -> String {
     };
     match (why.phase, why.reason.as_str()) {
         (ServicePhase::Failed | ServicePhase::Settled, _) if let Some(rollout) = &why.rollout => {
-            format!("{counted}: {rollout}\n")
+            format!(
+                "{counted}: {}\n",
+                output::printable::line(&rollout.to_string())
+            )
         }
         (ServicePhase::Settled, _) | (_, "") => format!("{counted}\n"),
         // The container's own line shows the same reason.
         (_, reason) if (why.waiting.iter()).any(|waiting| reason.ends_with(&waiting.reason)) => {
             format!("{counted}\n")
         }
-        (_, reason) => format!("{counted}: {reason}\n"),
+        (_, reason) => format!("{counted}: {}\n", output::printable::line(reason)),
     }
 }
 
@@ -328,7 +331,8 @@ fn waiting_line(waiting: &Waiting, now: Timestamp) -> String {
     let next = next_attempt(waiting, now);
     format!(
         "  {}: {word}{node} for {since}: {}{next}\n",
-        waiting.name, waiting.reason
+        waiting.name,
+        output::printable::line(&waiting.reason)
     )
 }
 
@@ -392,6 +396,7 @@ fn failure_lines(failure: &Failure, line: Option<&str>, now: Timestamp) -> Strin
         }
         Some(_) | None => failure.reason.clone(),
     };
+    let reason = output::printable::line(&reason);
     let mut text = format!("  {}{node}, {at} ago: {reason}\n", failure.name);
     if let Some(line) = line.filter(|line| !line.trim().is_empty()) {
         text.push_str(&format!("    | {line}\n"));
