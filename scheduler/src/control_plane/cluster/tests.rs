@@ -302,16 +302,11 @@ fn a_node_cannot_announce_the_wireguard_key_of_another() {
 #[test]
 fn a_hostname_does_not_capture_the_short_id_of_another_node() {
     let mut state = drawn("abc1:manager x:worker");
-    let description = NodeDescription {
-        hostname: "abc".into(),
-        ..NodeDescription::default()
-    };
-    decide(&mut state, |draft| {
-        register_node(draft, NodeId::new("x"), description)
-    })
-    .unwrap();
+    let mut node = joining("y", Role::Worker);
+    node.description.hostname = "abc".into();
+    decide(&mut state, |draft| join(draft, NodeId::new("y"), node)).unwrap();
     let error = find_node(&state, "abc").unwrap_err();
-    assert_eq!(error.to_string(), "`abc` is ambiguous: it matches abc1, x");
+    assert_eq!(error.to_string(), "`abc` is ambiguous: it matches abc1, y");
 }
 
 #[test]

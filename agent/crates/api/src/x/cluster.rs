@@ -302,7 +302,11 @@ async fn update(
     if update.role == Some(Role::Manager) {
         require_cluster(context)?;
     }
-    let name = update.name.clone().unwrap_or_else(|| node.clone());
+    // A new name may be ambiguous, and the former one is gone afterward.
+    let name = match update.name {
+        Some(_) => node_view(context, &node)?.id.to_string(),
+        None => node.clone(),
+    };
     context
         .command(Command::UpdateNode { node, update })
         .await?;
