@@ -207,7 +207,7 @@ impl ContainerStatus {
 pub struct ResourceStatus {
     pub name: String,
     pub removing: bool,
-    /// Services and containers outside a removed stack that still use its network, which is
+    /// Services and containers outside a removed stack that still use its network or volume, which is
     /// therefore kept.
     #[serde(default)]
     pub users: Vec<String>,

@@ -135,6 +135,29 @@ fn a_network_that_others_use_outlives_its_project() {
 }
 
 #[test]
+fn a_volume_that_others_use_outlives_its_project() {
+    let host = Host::new();
+    let service = "services: {a: {image: 'busybox:1.35', command: sleep 1000, init: true, volumes: ['o:/w']}}";
+    let (own, other) = (
+        format!("{service}\nvolumes: {{o: {{}}}}\n"),
+        format!("{service}\nvolumes: {{o: {{external: true, name: app_o}}}}\n"),
+    );
+    host.compose("app", &own, "up -d").succeeds();
+    host.wharfie("container run --name zz --network none -v app_o:/w busybox:1.35 touch /w/kept")
+        .succeeds();
+    let down = || host.wharfie("-p app down -v").succeeds();
+    down().says("volume app_o was not removed: it is still in use by container `zz`");
+    host.wharfie("container rm zz").succeeds();
+    host.compose("other", &other, "up -d").succeeds();
+    down().says("service `a` of stack `other`");
+    host.exec("other", "a", "test -e /w/kept").succeeds();
+    host.wharfie("-p other down -v").succeeds();
+    host.wharfie("volume ls -q").says("app_o");
+    down().never_says("was not removed");
+    host.leaves_nothing();
+}
+
+#[test]
 fn down_removes_the_networks_of_its_own_files() {
     let host = Host::new();
     let file = |service: &str| {

@@ -89,7 +89,7 @@ fn begin_removal(
         reap::remove_networks(draft, stack);
         remove_contents(draft, stack);
         if volumes == Volumes::Delete {
-            remove_kept_volumes(draft, stack);
+            reap::remove_volumes(draft, stack);
         }
     }
 }
@@ -136,19 +136,6 @@ fn remove_contents(draft: &mut Draft<'_>, stack: &str) {
         .collect();
     for change in changes {
         draft.push(change);
-    }
-}
-
-/// Removes the volumes that an earlier `down` has kept.
-fn remove_kept_volumes(draft: &mut Draft<'_>, stack: &str) {
-    let kept: Vec<_> = (draft.state().volumes.values())
-        .filter(|volume| volume.stack.as_deref() == Some(stack) && !volume.removing)
-        .cloned()
-        .collect();
-    for volume in kept {
-        let mut volume = (*volume).clone();
-        volume.removing = true;
-        draft.push(Change::SetVolume(Arc::new(volume)));
     }
 }
 

@@ -46,6 +46,21 @@ pub(crate) fn is_used_by(state: &State, service: &Service, name: &str) -> bool {
         || has_own && state.service_tasks(&service.id).any(is_own)
 }
 
+/// Returns the services outside a stack that keep one of its volumes in use. As in Docker, a stopped
+/// container counts. One that is being removed does not.
+pub(crate) fn outside_users<'a>(
+    state: &'a State,
+    stack: &'a str,
+    name: &'a str,
+) -> impl Iterator<Item = &'a Arc<Service>> {
+    state.services.values().filter(move |service| {
+        service.stack.as_deref() != Some(stack)
+            && service.removal.is_none()
+            && is_used_by(state, service, name)
+            && super::slot::has_containers(state, service)
+    })
+}
+
 /// Binds a task's named volumes to its node if they have no data yet, and creates its per-container
 /// volumes.
 pub(super) fn bind(draft: &mut Draft<'_>, spec: &ServiceSpec, task: &Task) {

@@ -240,13 +240,6 @@ fn stacks(draft: &mut Draft<'_>) {
             continue;
         }
         let mut changes = Vec::new();
-        for volume in state.volumes.values().filter(|row| of_stack(&row.stack)) {
-            if removal == StackRemoval::DeleteVolumes && !volume.removing {
-                let mut volume = (**volume).clone();
-                volume.removing = true;
-                changes.push(Change::SetVolume(Arc::new(volume)));
-            }
-        }
         for secret in state.secrets.values().filter(|row| of_stack(&row.stack)) {
             changes.push(Change::RemoveSecret(secret.spec.name.clone()));
         }
@@ -260,6 +253,9 @@ fn stacks(draft: &mut Draft<'_>) {
         changes.push(Change::RemoveStack(stack.name.clone()));
         remove_networks(draft, &stack.name);
         host_paths::forget(draft, &stack.name);
+        if removal == StackRemoval::DeleteVolumes {
+            remove_volumes(draft, &stack.name);
+        }
         changes.into_iter().for_each(|change| draft.push(change));
     }
 }
@@ -293,6 +289,24 @@ pub(crate) fn remove_networks(draft: &mut Draft<'_>, stack: &str) {
         network.removing = true;
         network.successor = None;
         draft.push(Change::SetNetwork(Arc::new(network)));
+    }
+}
+
+/// Marks the volumes of a stack. A volume that others use stays, even after they are gone, as in Docker Compose.
+pub(crate) fn remove_volumes(draft: &mut Draft<'_>, stack: &str) {
+    let state = draft.state();
+    let volumes: Vec<_> = (state.volumes.values())
+        .filter(|volume| volume.stack.as_deref() == Some(stack) && !volume.removing)
+        .filter(|volume| {
+            own_volumes::outside_users(state, stack, &volume.spec.name)
+                .next()
+                .is_none()
+        })
+        .cloned()
+        .collect();
+    for mut volume in volumes {
+        Arc::make_mut(&mut volume).removing = true;
+        draft.push(Change::SetVolume(volume));
     }
 }
 

@@ -20,6 +20,7 @@ use wharfie_model::node::{Node, NodeState, NodeStatus};
 use wharfie_model::rollout::{PAUSED_BY_USER, RolloutPhase};
 use wharfie_model::service::{DependencyCondition, Service, ServiceMode};
 use wharfie_model::task::{DesiredState, Task, TaskState};
+use wharfie_model::volume::Volume;
 
 use super::{ContainerStatus, ResourceStatus, ServicePhase, ServiceStatus, StackStatus};
 use crate::assignment::joined_containers;
@@ -27,7 +28,7 @@ use crate::backups::failover;
 use crate::reconcile::fencing;
 use crate::reconcile::gate::{self, Gate, gate_of_task};
 use crate::reconcile::restart::{self, is_final};
-use crate::reconcile::{data, network_users, rolling_restart, rollout, slot};
+use crate::reconcile::{data, network_users, own_volumes, rolling_restart, rollout, slot};
 use crate::state::State;
 
 /// Returns all services and standalone containers, by stack and name. Containers outside any stack
@@ -102,7 +103,10 @@ pub fn of(state: &State, stack: &str) -> StackStatus {
             })
             .collect(),
         volumes: volumes
-            .map(|volume| resource(&volume.spec.name, volume.removing))
+            .map(|volume| ResourceStatus {
+                users: outside_volume_users(state, stack, volume),
+                ..resource(&volume.spec.name, volume.removing)
+            })
             .collect(),
         snapshots: crate::backups::before_update::taken(state, stack),
         pulls: Vec::new(),
@@ -147,6 +151,15 @@ fn outside_users(state: &State, stack: &str, network: &Network) -> Vec<String> {
     }
     let users = network_users::outside(state, stack, network);
     users.map(|service| service.to_string()).collect()
+}
+
+/// Returns the services outside a removed stack that keep its volume in use.
+fn outside_volume_users(state: &State, stack: &str, volume: &Volume) -> Vec<String> {
+    if state.stacks.contains_key(stack) || volume.removing {
+        return Vec::new();
+    }
+    let users = own_volumes::outside_users(state, stack, &volume.spec.name);
+    users.map(ToString::to_string).collect()
 }
 
 fn resource(name: &str, removing: bool) -> ResourceStatus {

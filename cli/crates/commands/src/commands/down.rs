@@ -104,7 +104,7 @@ impl Args {
             .volumes_of_services(context, &client, &names, &before)
             .await?;
         if is_empty(&before, &self, false) && of_services.is_empty() {
-            if !warn_of_kept_networks(&before) && !had_orphans {
+            if !warn_of_kept("network", &before.networks) && !had_orphans {
                 nothing_to_remove(&project);
             }
             return Ok(ExitCode::SUCCESS);
@@ -182,8 +182,9 @@ impl Args {
         let accepted = deploy::send_request(&client, Method::POST, &path, &request).await?;
         let is_done = |stack: &StackStatus| {
             let mut networks = before.networks.iter();
-            let is_blocked = |it: &ResourceStatus| stack.blocked_removals.contains_key(&it.name);
-            let keeps_volumes = request.keep_named_volumes || stack.volumes.iter().all(is_blocked);
+            let stays =
+                |it: &ResourceStatus| is_kept(it) || stack.blocked_removals.contains_key(&it.name);
+            let keeps_volumes = request.keep_named_volumes || stack.volumes.iter().all(stays);
             is_empty(stack, &self, keeps_volumes)
                 && !networks.any(|network| stack.removing_networks.contains(&network.name))
         };
@@ -192,7 +193,7 @@ impl Args {
             .wait(context, &client, accepted.revision, &mut report, is_done)
             .await?;
         let mut progress = report.progress;
-        warn_of_kept_networks(&after);
+        warn_of_kept("network", &after.networks);
         if after.has_down_nodes {
             self.warn_of_silent_nodes(&before);
         }
@@ -205,6 +206,7 @@ impl Args {
                 .await;
         }
         if self.volumes && own_volumes.is_none() {
+            warn_of_kept("volume", &after.volumes);
             blocked_removals::check_volumes(&after)?;
         }
         Ok(ExitCode::SUCCESS)
@@ -650,19 +652,19 @@ fn nothing_to_remove(project: &str) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Returns whether the removed stack's network is still in use by others.
-fn is_kept(network: &ResourceStatus) -> bool {
-    !network.users.is_empty()
+/// Returns whether the removed stack's network or volume is still in use by others.
+fn is_kept(resource: &ResourceStatus) -> bool {
+    !resource.users.is_empty()
 }
 
-/// Warns about networks that are kept, and returns whether there are any.
-fn warn_of_kept_networks(stack: &StackStatus) -> bool {
-    let kept = stack.networks.iter().filter(|network| is_kept(network));
-    for network in kept.clone() {
-        let users = network.users.join(", ");
+/// Warns about the networks or volumes that are kept, and returns whether there are any.
+fn warn_of_kept(kind: &str, resources: &[ResourceStatus]) -> bool {
+    let kept = resources.iter().filter(|resource| is_kept(resource));
+    for resource in kept.clone() {
+        let users = resource.users.join(", ");
         output::note(format!(
-            "warning: network {} was not removed: it is still in use by {users}",
-            network.name
+            "warning: {kind} {} was not removed: it is still in use by {users}",
+            resource.name
         ));
     }
     kept.count() > 0
