@@ -1,4 +1,4 @@
-//! Predicts which volumes `cluster restore` cannot place.
+//! Predicts which volumes `cluster restore` cannot place, and which it cannot write to.
 //!
 //! The new host takes the place of one manager, with its labels and its availability. A database is often constrained
 //! to other nodes, and a volume is restored only where its containers can run.
@@ -12,8 +12,10 @@ use wharfie_model::time::Timestamp;
 
 use crate::control_plane::force_new_cluster::RecoverError;
 use crate::control_plane::restore::{NewHost, restore};
+use crate::reconcile::data::loss;
 use crate::reconcile::{place, volume_copies};
-use crate::state::State;
+use crate::state::draft::IdGenerator;
+use crate::state::{Draft, State};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Workers {
@@ -59,4 +61,35 @@ pub fn unplaceable(
         (survivors().all(|it| refusal(name, it).is_some())).then(|| (name.clone(), reason))
     });
     Ok(unplaceable.collect())
+}
+
+/// Returns the volumes with `backup` that would be lost, and whose data no restore replaces because
+/// they have a `driver` or `driver_opts`. `paths` are the devices that have files on the new host.
+///
+/// # Errors
+///
+/// Fails if the state does not know `manager`.
+pub fn unwritable(
+    saved: &State,
+    manager: &NodeId,
+    workers: Workers,
+    paths: BTreeSet<String>,
+    now: Timestamp,
+) -> Result<BTreeSet<String>, RecoverError> {
+    let host = NewHost {
+        paths,
+        ..NewHost::default()
+    };
+    let state = restore(saved.clone(), manager, host, &BTreeSet::new(), now)?.indexed();
+    let mut ids = IdGenerator::new([0; 32]);
+    let mut draft = Draft::new(&state, &mut ids, now);
+    if workers == Workers::Lost {
+        for node in state.nodes.values().filter(|it| it.role == Role::Worker) {
+            loss::lose_node(&mut draft, node, |_| false);
+        }
+    }
+    let (_, after) = draft.into_parts();
+    let lost = (after.volumes.values())
+        .filter(|it| it.spec.backup.is_some() && it.lost_on.is_some() && !it.spec.is_plain());
+    Ok(lost.map(|it| it.spec.name.clone()).collect())
 }

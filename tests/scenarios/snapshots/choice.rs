@@ -174,3 +174,37 @@ fn a_constraint_that_the_new_host_cannot_meet_is_predicted() {
     );
     host.wharfie("-p app down -v").succeeds();
 }
+
+#[test]
+fn a_volume_that_no_restore_writes_to_is_predicted() {
+    let (storage, lost) = (Storage::new(), Cluster::of(1, 0));
+    let (host, disk) = (lost.host(0), storage.path("disk"));
+    fs::create_dir(&disk).unwrap();
+    let options = format!("data: {{driver_opts: {{type: none, o: bind, device: '{disk}'}}, x-");
+    storage.set_repository(host).succeeds();
+    (host.compose("app", &FILE.replace("data: {x-", &options), "up -d")).succeeds();
+    save(host);
+    drop(lost);
+
+    let (cluster, restore) = (Cluster::nodes(1), cluster_restore(&storage));
+    let (host, verify) = (cluster.host(0), format!("{restore} --verify"));
+    (host.wharfie(&verify).succeeds()).says("volume app_data is not restored from its snapshot");
+    fs::rename(&disk, storage.path("away")).unwrap();
+    (host.wharfie(&verify).fails_with(1))
+        .never_says("complete and intact")
+        .says("--into app_data-copy app_data");
+    let failed = host
+        .wharfie(&format!("{restore} --advertise-addr 10.77.0.1"))
+        .fails_with(1);
+    let mut quoted = failed.stderr.split('`');
+    let hint = quoted
+        .find(|it| it.contains("--into app_data-copy"))
+        .unwrap();
+    host.wharfie(hint.trim_start_matches("wharfie ")).succeeds();
+    let copy = host.path("data/volumes/app_data-copy/_data/word");
+    assert_eq!(fs::read_to_string(copy).unwrap(), "saved\n");
+    fs::rename(storage.path("away"), &disk).unwrap();
+    host.wharfie("volume adopt app_data node0").succeeds();
+    host.wharfie("volume rm app_data-copy").succeeds();
+    host.wharfie("-p app down -v").succeeds();
+}

@@ -1,6 +1,6 @@
 //! `cluster restore --repository`: restores the cluster's state, and then its volumes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Cursor, Read};
 use std::time::Duration;
 
@@ -23,6 +23,7 @@ use wharfie_model::node::Role;
 use wharfie_model::time::Timestamp;
 use wharfie_output as output;
 use wharfie_sys::clock::wall_time;
+use wharfie_sys::host_paths;
 use wharfie_sys::time_format::rfc3339_seconds;
 
 use crate::backup::PassphraseArgs;
@@ -65,6 +66,10 @@ pub(super) struct Selection {
     volumes: BTreeMap<String, Result<Snapshot, ChoiceError>>,
     /// The volumes whose containers no node could run, with the reason.
     unplaceable: BTreeMap<String, String>,
+    /// The volumes with a `driver` or `driver_opts` that a host without their files would lack.
+    unwritable: BTreeSet<String>,
+    /// Those of them that this host lacks.
+    lacking: BTreeSet<String>,
     workers: Workers,
 }
 
@@ -103,7 +108,17 @@ impl Args {
         } else {
             Workers::Survive
         };
+        let devices = (state.volumes.values()).filter_map(|it| it.spec.host_device());
+        let with_files: BTreeSet<String> = devices
+            .filter(|it| host_paths::has_files(it))
+            .map(str::to_owned)
+            .collect();
+        let unwritable = |paths: BTreeSet<String>| {
+            new_host::unwritable(&state, &manifest.node, workers, paths, wall_time())
+        };
         let selection = Selection {
+            unwritable: unwritable(BTreeSet::new())?,
+            lacking: unwritable(with_files)?,
             access,
             until,
             volumes: select_volumes(&list, &state, until),
@@ -114,6 +129,11 @@ impl Args {
             output::note(format!(
                 "warning: volume {volume} can only be restored once a node is suitable for its containers. The new host takes the place of {}, which is not: {reason}",
                 snapshot.node
+            ));
+        }
+        for volume in selection.unwritable.difference(&selection.lacking) {
+            output::note(format!(
+                "warning: volume {volume} is not restored from its snapshot: it uses the files that its `device` has on this host, and needs them on any other"
             ));
         }
         Ok((Box::new(Cursor::new(archive)), selection))
@@ -195,7 +215,8 @@ impl Selection {
         self.until.map(rfc3339_seconds)
     }
 
-    /// Downloads and authenticates the snapshot of each volume. Returns their names.
+    /// Downloads and authenticates the snapshot of each volume. Returns their names, unless a restore
+    /// on this host would refuse one of them.
     pub(super) async fn verify_volumes(&self) -> Result<Vec<String>, CliError> {
         let restic = Restic::new(self.access.clone(), None);
         for (name, snapshot) in &self.volumes {
@@ -210,7 +231,30 @@ impl Selection {
                 CliError::from(error).context(format!("cannot read snapshot {id} of volume {name}"))
             })?;
         }
+        if !self.lacking.is_empty() {
+            let names = Vec::from_iter(self.lacking.iter().cloned());
+            return Err(CliError::new(format!(
+                "the snapshots are intact, but a restore on this host would leave out the volumes with a `driver` or `driver_opts`: {}",
+                names.join(", ")
+            ))
+            .hint(format!(
+                "Their containers would wait. After `cluster restore`:\n{}",
+                self.manual_steps(&names)
+            )));
+        }
         Ok(self.volumes.keys().cloned().collect())
+    }
+
+    /// Tells how to recover the volumes that no restore writes to, one on each line.
+    fn manual_steps(&self, names: &[String]) -> String {
+        let steps = names.iter().map(|name| {
+            let snapshot = self.volumes.get(name).and_then(|it| it.as_ref().ok());
+            let at = snapshot.map_or("latest", |it| it.id.as_str());
+            format!(
+                "Run `wharfie volume restore --at {at} --into {name}-copy {name}`, copy the files to the storage of {name}, and run `wharfie volume adopt {name} NODE`."
+            )
+        });
+        Vec::from_iter(steps).join("\n")
     }
 
     /// Restores the lost volumes, and removes from `restored` what needs no more attention.
@@ -256,18 +300,29 @@ impl Selection {
         let Some(error) = failure else {
             return Ok(());
         };
-        let names = lost_volumes(client).await?;
-        let remedy = if names.iter().any(|it| self.unplaceable.contains_key(it)) {
-            "Make this host suitable with `wharfie node update`, for example with `--label-add KEY=VALUE`, or join a node that is."
-        } else {
-            "Resolve that first."
-        };
-        Err(error
-            .context("the cluster is restored, but not all of its volumes")
-            .hint(format!(
+        let (manual, names): (Vec<String>, Vec<String>) =
+            (lost_volumes(client).await?.into_iter()).partition(|it| self.unwritable.contains(it));
+        let mut hints = Vec::new();
+        if !manual.is_empty() {
+            hints.push(self.manual_steps(&manual));
+        }
+        if !names.is_empty() {
+            let remedy = if names.iter().any(|it| self.unplaceable.contains_key(it)) {
+                "Make this host suitable with `wharfie node update`, for example with `--label-add KEY=VALUE`, or join a node that is."
+            } else {
+                "Resolve that first."
+            };
+            hints.push(format!(
                 "{remedy} The volumes of services with `on_node_loss: restore` are then restored automatically. For the others, run `wharfie volume restore --at latest {}`.",
                 names.join(" ")
-            )))
+            ));
+        }
+        let error = error.context("the cluster is restored, but not all of its volumes");
+        Err(if hints.is_empty() {
+            error
+        } else {
+            error.hint(hints.join("\n"))
+        })
     }
 }
 
