@@ -18,12 +18,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use wharfie_model::container::Protocol;
 use wharfie_model::http_route::INGRESS_PORTS;
 
-use self::ruleset::{Table, Tool};
+use self::ruleset::{Hook, Table, Tool};
 use self::trace::{Packet, Path};
 use super::address::Family;
-use super::{iptables, nftables};
+use super::{BoundPort, iptables, nftables};
 
-/// The tables of other firewalls that filter incoming or forwarded packets.
+/// The tables of other firewalls that filter packets.
 #[derive(Clone, Default)]
 pub(super) struct Conflicts {
     tables: Vec<Table>,
@@ -70,19 +70,48 @@ impl Conflicts {
         let paths = [Path::ToContainer, Path::FromContainer].into_iter();
         let chains = paths.flat_map(|path| self.dropping(family, path));
         // Without our chain, iptables is about to get it, or the host has no containers.
-        let chains = chains.filter(|it| !it.is_iptables() || it.table.names_our_bridges());
+        let chains = chains.filter(|it| !it.is_iptables_filter() || it.table.names_our_bridges());
         let sentences = BTreeSet::from_iter(chains.map(|chain| chain.forward_warning()));
         sentences.into_iter().collect()
     }
 
-    /// Returns the ports of the HTTP ingress that clients cannot reach, each with a sentence.
+    /// Returns the ports of the HTTP ingress on which clients do not reach containers, each with a sentence.
     pub(super) fn ingress_ports(&self) -> BTreeMap<u16, String> {
         let blocked = |port| {
             let path = Path::ToHost(port, Protocol::Tcp);
-            let chain = self.dropping(Family::V4, path).next()?;
-            Some((port, chain.input_warning(port, Protocol::Tcp)))
+            if let Some(chain) = self.dropping(Family::V4, path).next() {
+                return Some((port, chain.input_warning(port, Protocol::Tcp)));
+            }
+            let chain = self.dropping(Family::V4, Path::FromIngress).next()?;
+            let commands = chain.trusting_bridges();
+            Some((
+                port,
+                format!(
+                    "the host's firewall drops outgoing packets ({chain}), so requests to port {port} do not reach \
+                 containers; accept them with {commands}"
+                ),
+            ))
         };
         INGRESS_PORTS.into_iter().filter_map(blocked).collect()
+    }
+
+    /// Returns a sentence if no IPv4 client on another host can reach a port that is published for them.
+    pub(super) fn published_port(&self, bound: &BoundPort) -> Option<String> {
+        if bound.host_ip.is_ipv6() || bound.host_ip.is_loopback() {
+            return None;
+        }
+        let (port, target, protocol) = (bound.port, bound.target, bound.protocol);
+        let path = Path::ToPublished {
+            port,
+            target,
+            protocol,
+        };
+        let chain = self.dropping(Family::V4, path).next()?;
+        let command = chain.opening(path.port_at(chain.hook)?, protocol);
+        let protocol = protocol.as_str();
+        Some(format!(
+            "the host's firewall blocks the published port {port}/{protocol} ({chain}); open it with `{command}`"
+        ))
     }
 
     /// Returns a sentence if no other node can reach the UDP port of a tunnel.
@@ -122,8 +151,8 @@ impl Conflicts {
             uplinks: &self.uplinks,
         };
         self.tables.iter().filter_map(move |table| {
-            let name = packet.dropped_by(table)?;
-            Some(DroppingChain { table, name })
+            let (name, hook) = packet.dropped_by(table)?;
+            Some(DroppingChain { table, name, hook })
         })
     }
 }
@@ -141,24 +170,45 @@ pub(super) fn is_reachable_by_ipv6() -> bool {
 struct DroppingChain<'a> {
     table: &'a Table,
     name: &'a str,
+    hook: Hook,
 }
 
 impl DroppingChain<'_> {
-    fn is_iptables(&self) -> bool {
-        matches!(self.table.tool, Tool::Iptables(_) | Tool::Ufw(_))
+    fn is_iptables_filter(&self) -> bool {
+        self.table.name == "filter" && matches!(self.table.tool, Tool::Iptables(_) | Tool::Ufw(_))
+    }
+
+    /// Returns the program for this chain. Our commands for ufw and firewalld only change `input` and `forward`.
+    fn tool(&self) -> Tool {
+        match (self.table.tool, self.hook) {
+            (Tool::Firewalld, Hook::Prerouting(_) | Hook::Output) => Tool::Nft,
+            (Tool::Ufw(program), Hook::Prerouting(_) | Hook::Output) => Tool::Iptables(program),
+            (tool, _) => tool,
+        }
+    }
+
+    /// Returns the start of an iptables command that inserts a rule.
+    fn inserting(&self, program: &str) -> String {
+        match self.table.name.as_str() {
+            "filter" => format!("{program} -I {}", self.name),
+            table => format!("{program} -t {table} -I {}", self.name),
+        }
     }
 
     /// Returns the command that opens a port of the host.
     fn opening(&self, port: u16, protocol: Protocol) -> String {
         let (Table { family, name, .. }, chain) = (self.table, self.name);
         let protocol = protocol.as_str();
-        match self.table.tool {
+        match self.tool() {
             Tool::Firewalld => format!(
                 "firewall-cmd --permanent --add-port={port}/{protocol} && firewall-cmd --reload"
             ),
             Tool::Ufw(_) => format!("ufw allow {port}/{protocol}"),
             Tool::Iptables(program) => {
-                format!("{program} -I {chain} -p {protocol} --dport {port} -j ACCEPT")
+                format!(
+                    "{} -p {protocol} --dport {port} -j ACCEPT",
+                    self.inserting(program)
+                )
             }
             Tool::Nft => {
                 format!("nft insert rule {family} {name} {chain} {protocol} dport {port} accept")
@@ -173,23 +223,32 @@ impl DroppingChain<'_> {
         )
     }
 
-    fn forward_warning(&self) -> String {
+    /// Returns the quoted commands that accept the traffic of our bridges.
+    fn trusting_bridges(&self) -> String {
         let (Table { family, name, .. }, chain) = (self.table, self.name);
-        let [first, second] = match self.table.tool {
+        let [incoming, outgoing] = match self.tool() {
             Tool::Firewalld => [
                 "firewall-cmd --permanent --zone=trusted --add-interface=wh-+".to_owned(),
                 "firewall-cmd --reload".to_owned(),
             ],
-            Tool::Iptables(program) | Tool::Ufw(program) => {
-                ["-i", "-o"].map(|option| format!("{program} -I {chain} {option} wh-+ -j ACCEPT"))
-            }
+            Tool::Iptables(program) | Tool::Ufw(program) => ["-i", "-o"]
+                .map(|option| format!("{} {option} wh-+ -j ACCEPT", self.inserting(program))),
             Tool::Nft => ["iifname", "oifname"].map(|key| {
                 format!("nft insert rule {family} {name} {chain} {key} \"wh-*\" accept")
             }),
         };
+        match self.hook {
+            Hook::Prerouting(_) | Hook::Input => format!("`{incoming}`"),
+            Hook::Forward => format!("`{incoming}` and `{outgoing}`"),
+            Hook::Output => format!("`{outgoing}`"),
+        }
+    }
+
+    fn forward_warning(&self) -> String {
+        let commands = self.trusting_bridges();
         format!(
             "the host's firewall drops forwarded packets ({self}), so containers may not reach other hosts, and \
-             other hosts may not reach published ports; accept them with `{first}` and `{second}`"
+             other hosts may not reach published ports; accept them with {commands}"
         )
     }
 }

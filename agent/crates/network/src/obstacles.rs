@@ -46,8 +46,11 @@ impl Networks {
     /// Returns why packets do not reach the containers of this host's networks, as sentences.
     pub fn forwarding_problems(&self) -> Vec<String> {
         let (mut families, mut tunnels) = (BTreeSet::new(), BTreeSet::new());
+        let mut published = Vec::new();
         let disabled = {
             let state = self.state();
+            let held = state.held.values().flatten().chain(state.ingress.held());
+            published.extend(held.map(|held| held.port.clone()));
             for network in state.networks.values() {
                 families.insert(Family::V4);
                 families.extend(network.has_ipv6().then_some(Family::V6));
@@ -58,6 +61,11 @@ impl Networks {
         let conflicts = self.conflicts();
         let mut problems = BTreeSet::from_iter(disabled);
         problems.extend(families.into_iter().flat_map(|it| conflicts.forwarding(it)));
+        problems.extend(
+            published
+                .iter()
+                .filter_map(|it| conflicts.published_port(it)),
+        );
         let tunnels = tunnels.into_iter();
         problems.extend(tunnels.filter_map(|(family, port)| conflicts.tunnel(family, port)));
         problems.into_iter().collect()

@@ -33,7 +33,7 @@ pub(super) fn iptables(family: Family, listing: &str) -> Table {
         let chain = chains.entry((*name).to_owned()).or_default();
         match *option {
             "-P" => {
-                chain.hook = hook(&name.to_ascii_lowercase());
+                chain.hook = hook(&name.to_ascii_lowercase(), &[]);
                 chain.drops_by_policy = rest == ["DROP"];
             }
             "-A" => chain.rules.extend(iptables_rule(rest)),
@@ -61,11 +61,32 @@ fn iptables_tool(chains: &BTreeMap<String, Chain>, program: &'static str) -> Too
     }
 }
 
-fn hook(name: &str) -> Option<Hook> {
+fn hook(name: &str, options: &[&str]) -> Option<Hook> {
     match name {
+        "prerouting" => priority(options).map(Hook::Prerouting),
         "input" => Some(Hook::Input),
         "forward" => Some(Hook::Forward),
+        "output" => Some(Hook::Output),
         _ => None,
+    }
+}
+
+/// Reads `priority -500;`, `priority raw;` or `priority dstnat - 1;`.
+fn priority(options: &[&str]) -> Option<i32> {
+    let text = options.concat();
+    let (text, _) = text.strip_prefix("priority")?.split_once(';')?;
+    let (name, offset) = text.split_at(text.find(['+', '-']).unwrap_or(text.len()));
+    let base: i32 = match name {
+        "raw" => -300,
+        "mangle" => -150,
+        "dstnat" => -100,
+        "filter" | "" => 0,
+        "security" => 50,
+        number => number.parse().ok()?,
+    };
+    match offset {
+        "" => Some(base),
+        offset => base.checked_add(offset.parse().ok()?),
     }
 }
 
@@ -83,11 +104,14 @@ fn nft_table(text: &str) -> Option<Table> {
         .skip(1)
         .filter_map(nft_chain)
         .collect();
-    let is_iptables = chains.contains_key("INPUT") || chains.contains_key("FORWARD");
+    let is_iptables = matches!(name, "filter" | "raw" | "mangle")
+        && ["PREROUTING", "INPUT", "FORWARD", "OUTPUT"]
+            .into_iter()
+            .any(|it| chains.contains_key(it));
     let tool = match (family, name) {
         (_, "firewalld") => Tool::Firewalld,
-        ("ip", "filter") if is_iptables => iptables_tool(&chains, "iptables"),
-        ("ip6", "filter") if is_iptables => iptables_tool(&chains, "ip6tables"),
+        ("ip", _) if is_iptables => iptables_tool(&chains, "iptables"),
+        ("ip6", _) if is_iptables => iptables_tool(&chains, "ip6tables"),
         _ => Tool::Nft,
     };
     Some(Table {
@@ -104,7 +128,7 @@ fn nft_chain(text: &str) -> Option<(String, Chain)> {
     for line in body.lines().take_while(|line| *line != "\t}") {
         match &words(line)[..] {
             ["type", kind, "hook", name, rest @ ..] => {
-                chain.hook = hook(name).filter(|_| *kind == "filter");
+                chain.hook = hook(name, rest).filter(|_| *kind != "nat");
                 chain.drops_by_policy = rest.contains(&"drop;");
             }
             words => chain.rules.extend(nft_rules(words)),

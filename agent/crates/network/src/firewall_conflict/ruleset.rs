@@ -24,7 +24,7 @@ pub(super) enum Tool {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Chain {
-    /// Set for a base chain that filters incoming or forwarded packets.
+    /// Set for a base chain that can drop packets at one of the traced hooks.
     pub(super) hook: Option<Hook>,
     pub(super) drops_by_policy: bool,
     pub(super) rules: Vec<Rule>,
@@ -32,8 +32,11 @@ pub(super) struct Chain {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Hook {
+    /// With the chain's priority, which decides what has happened to the packet before.
+    Prerouting(i32),
     Input,
     Forward,
+    Output,
 }
 
 #[derive(Clone, Debug)]

@@ -221,6 +221,74 @@ fn an_interface_that_stops_forwarding_is_repaired_or_reported() {
     });
 }
 
+/// Returns the command that creates a firewall with one chain.
+fn chain(hook: &str, rules: &str) -> String {
+    format!("nft 'table inet own {{ chain base {{ type filter hook {hook}; {rules}; }}; }}'")
+}
+
+#[test]
+fn the_way_to_a_container_is_reported_exactly_if_the_kernel_blocks_it() {
+    let output = |rule: &str| {
+        let rules =
+            format!("policy drop; oif lo accept; ct state established,related accept; {rule}");
+        chain("output priority filter", &rules)
+    };
+    let prerouting =
+        |priority: &str, rules: &str| chain(&format!("prerouting priority {priority}"), rules);
+    let firewalls = [
+        (output("udp dport 53 accept; oifname uplink accept"), true),
+        (output("ip daddr 10.0.0.0/8 accept"), false),
+        (prerouting("raw", "tcp dport 8080 drop"), true),
+        (prerouting("dstnat - 1", "tcp dport 8080 drop"), true),
+        // By now, the packet has the container's port.
+        (prerouting("filter", "tcp dport 8080 drop"), false),
+        (
+            prerouting("filter", "iifname != lo tcp dport 80 drop"),
+            true,
+        ),
+        (
+            prerouting("raw", "ip saddr 192.0.2.2 accept; tcp dport 8080 drop"),
+            false,
+        ),
+        (prerouting("raw", "ct state new drop"), false),
+        (
+            prerouting("mangle", "fib daddr type local accept; tcp dport 8080 drop"),
+            false,
+        ),
+    ];
+    on_a_host(|| async move {
+        let (networks, _directory) = driver().await;
+        let world = outside();
+        let net = network(1);
+        networks.ensure(&net).await.unwrap();
+        let web = connected(&networks, &net, 2, &[port(None, 8080)]).await;
+        let _web = web.serve("web", 80).await;
+        let is_reached = async || {
+            try_ask_from_host("10.99.1.2:80").await.is_ok()
+                && world.try_ask("192.0.2.1:8080").await.is_ok()
+        };
+        let problems = async || {
+            networks.read_firewalls().await;
+            let mut problems = networks.forwarding_problems();
+            problems.extend(networks.blocked_ports().into_values());
+            problems
+        };
+        for (firewall, blocks) in firewalls {
+            let status = Command::new("sh").args(["-c", &firewall]).status();
+            assert!(status.unwrap().success(), "{firewall}");
+            let found = problems().await;
+            assert_eq!(!found.is_empty(), blocks, "{firewall}: {found:?}");
+            if let Some(message) = found.first() {
+                assert!(!is_reached().await, "{firewall}: {message}");
+                follow_advice(message);
+            }
+            eventually(&firewall, async || is_reached().await).await;
+            assert_eq!(problems().await, [""; 0], "{firewall}");
+            run("nft delete table inet own");
+        }
+    });
+}
+
 #[test]
 fn a_port_of_the_ingress_is_reported_exactly_if_the_kernel_blocks_it() {
     let nft = |policy: &str, rules: &str| {
@@ -242,6 +310,9 @@ fn a_port_of_the_ingress_is_reported_exactly_if_the_kernel_blocks_it() {
         nft("drop", "meta protocol vmap { ip : jump web, ip6 : accept }"),
         nft("drop", "iifname uplink tcp dport != 80 ct state new accept"),
         nft("accept", "tcp dport 1-100 counter reject; jump web"),
+        chain("prerouting priority raw", "tcp dport { 80, 8080 } drop"),
+        chain("prerouting priority filter", "tcp dport 443 drop"),
+        "iptables -t raw -A PREROUTING -p tcp --dport 80 -j DROP".to_owned(),
     ];
     for program in ["iptables", "iptables-legacy"] {
         firewalls.push(iptables(
