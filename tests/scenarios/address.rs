@@ -182,15 +182,23 @@ fn a_worker_runs_its_containers_in_a_new_subnet_and_can_be_told_where_its_manage
     cluster.host(0).wharfie("-p app down").succeeds();
 }
 
+/// The manager that both hints name has missed a commit, so it cannot win the election. Nobody tells it where the others
+/// are, and it finds the leader only through Raft.
 #[test]
 fn managers_that_have_all_moved_find_each_other_after_one_hint_each() {
     let mut cluster = Cluster::of(3, 0);
+    cluster.kill(0);
+    cluster.within(secs(60), "the others commit a change", || {
+        let updated = cluster.host(1).wharfie("node update --label-add a=b node1");
+        (updated.code == 0)
+            .then_some(())
+            .ok_or_else(|| updated.to_string())
+    });
+    cluster.kill(1);
+    cluster.kill(2);
     for host in 0..3 {
-        cluster.kill(host);
         let before = cluster.address(host);
         readdress(&cluster, host, &before, &format!("10.77.0.20{host}"));
-    }
-    for host in 0..3 {
         cluster.start(host);
     }
     for host in 1..3 {

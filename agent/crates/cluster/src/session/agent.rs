@@ -207,7 +207,7 @@ impl AgentSession {
                         }
                     }
                 }
-                () = sleep_until(next_step_at) => match self.search.next_step(rand::random()) {
+                () = sleep_until(next_step_at) => match self.next_search_step() {
                     SearchStep::Ask(peer, wait) => {
                         next_step_at = Instant::now() + wait;
                         if asking.insert(peer.clone()) {
@@ -219,6 +219,16 @@ impl AgentSession {
                 () = sleep_until(self.link_lost_at), if is_reconnecting => self.set_link(ManagerLink::Lost),
             }
         }
+    }
+
+    /// This node's own manager names the leader as any other manager does. After all managers have moved, it may be
+    /// the only one that this node can reach.
+    fn next_search_step(&mut self) -> SearchStep {
+        let local = self.config.local_dispatcher.as_ref();
+        if let Some((node, address)) = local.and_then(Dispatcher::other_leader) {
+            self.search.prefer(PeerAddress::manager(node, address));
+        }
+        self.search.next_step(rand::random())
     }
 
     fn hello(&self) -> Hello {

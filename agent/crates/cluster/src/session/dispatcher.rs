@@ -167,18 +167,21 @@ impl Dispatcher {
         node_claims::check_description(&hello.description)
     }
 
-    fn leader_info(&self, node: &NodeId) -> LeaderInfo {
+    /// Returns the leader and its current address, if it is another manager and is known.
+    pub(super) fn other_leader(&self) -> Option<(NodeId, SocketAddr)> {
         let status = self.manager.raft_status().borrow().clone();
+        let member = status.leader.filter(|_| !status.is_leader)?;
         let state = self.manager.state();
-        let leader = status.leader.filter(|_| !status.is_leader);
-        let leader = leader.and_then(|member| {
-            let mut nodes = state.nodes.values();
-            let row = nodes.find(|row| raft::raft_id(&row.id) == member)?;
-            Some((row.id.clone(), self.address_book.address_of(row)?))
-        });
+        let mut nodes = state.nodes.values();
+        let row = nodes.find(|row| raft::raft_id(&row.id) == member)?;
+        Some((row.id.clone(), self.address_book.address_of(row)?))
+    }
+
+    fn leader_info(&self, node: &NodeId) -> LeaderInfo {
+        let state = self.manager.state();
         LeaderInfo {
-            is_leader: status.is_leader,
-            leader,
+            is_leader: self.manager.raft_status().borrow().is_leader,
+            leader: self.other_leader(),
             epoch: state.cluster.as_ref().map_or(0, |cluster| cluster.epoch),
             knows_node: state.nodes.contains_key(node),
         }
