@@ -89,7 +89,7 @@ fn a_database_keeps_its_files_to_itself_and_in_its_volume() {
 /// The leader cannot see that these containers are servers, or that they have the same files.
 #[test]
 fn a_node_starts_no_second_server_under_another_name_or_path() {
-    let host = Host::new();
+    let mut host = Host::new();
     import(&host);
     let script = host.path("postgres").display().to_string();
     let link = host.path("link").display().to_string();
@@ -99,12 +99,12 @@ fn a_node_starts_no_second_server_under_another_name_or_path() {
         "printf '#!/bin/sh\\nsleep 1000\\n' >{script} && chmod +x {script}"
     ))
     .succeeds();
-    let run = |name: &str, source: &str, image: &str| {
+    let run = |host: &Host, name: &str, source: &str, image: &str| {
         host.wharfie(&format!(
             "container run -d --name {name} -v {script}:/bin/postgres -v {source}:/var/lib/postgresql/data {image}"
         ))
     };
-    run("first", "data", "postgres:15").succeeds();
+    run(&host, "first", "data", "postgres:15").succeeds();
     let inspected = host.wharfie("volume inspect -f {{.Mountpoint}} data");
     let directory = inspected.succeeds().stdout.trim().to_owned();
     host.shell(&format!("ln -s {directory} {link}")).succeeds();
@@ -121,13 +121,17 @@ fn a_node_starts_no_second_server_under_another_name_or_path() {
     .into_iter()
     .enumerate()
     {
-        let ran = run(&format!("second{index}"), source, image);
+        let ran = run(&host, &format!("second{index}"), source, image);
         assert_ne!(ran.code, 0, "{ran}");
         ran.says("first and second").says("would both write");
     }
-    run("apart", "other", "mine:1").succeeds();
+    host.kill_agent();
+    host.start_agent();
+    let later = run(&host, "later", &link, "mine:1");
+    later.fails_with(125).says("first and later");
+    run(&host, "apart", "other", "mine:1").succeeds();
     host.wharfie("container rm -f first").succeeds();
-    run("next", &link, "mine:1").succeeds();
+    run(&host, "next", &link, "mine:1").succeeds();
     let all = host.wharfie("container ls -aq").succeeds().stdout;
     host.wharfie(&format!("container rm -f {}", all.replace('\n', " ")))
         .succeeds();

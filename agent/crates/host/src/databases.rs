@@ -2,31 +2,38 @@
 //!
 //! The leader refuses what the definitions show. Only the node knows an image's own command, and which paths lead to
 //! the same directory, so it applies the rule again before it lets a container's program run.
+//!
+//! A claim is also written to the container's directory. A restarted node reads the claims before it starts anything.
 
 use std::collections::BTreeMap;
-use std::io;
+use std::io::{self, Write as _};
 use std::path::Path;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
+use tracing::warn;
 use wharfie_model::database;
 use wharfie_model::id::ContainerId;
 use wharfie_node::host::{OpError, Run};
 use wharfie_runtime::oci::Mount;
 use wharfie_runtime::spec::ImageDefaults;
+use wharfie_sys::durable::{self, Durability};
 use wharfie_sys::proc::mount_table::{self, Location};
-use wharfie_sys::tasks;
+use wharfie_sys::{if_exists, tasks};
 
 use super::{LinuxHost, has_namespaces};
 
 /// A directory on shared storage may never answer.
 const LOCATE_TIMEOUT: Duration = Duration::from_secs(10);
+const CLAIM_FILE: &str = "database.json";
 
 /// The database servers that run on this node.
 #[derive(Default)]
 pub(super) struct Servers(Mutex<BTreeMap<ContainerId, Server>>);
 
+#[derive(Clone, Serialize, Deserialize)]
 struct Server {
     name: String,
     pid: u32,
@@ -38,16 +45,16 @@ impl Servers {
         self.0.lock().remove(id);
     }
 
-    /// Returns the name of the server that already has the files.
-    fn claim(&self, id: &ContainerId, server: Server) -> Result<(), String> {
+    /// Records the server, unless another one has its files. Returns that other server.
+    fn claim(&self, id: &ContainerId, server: &Server) -> Option<Server> {
         let mut servers = self.0.lock();
         servers.remove(id);
-        let has_files = |it: &&Server| it.files == server.files && has_namespaces(it.pid);
-        if let Some(other) = servers.values().find(has_files) {
-            return Err(other.name.clone());
+        let has_files = |other: &&Server| other.files == server.files && has_namespaces(other.pid);
+        let holder = servers.values().find(has_files).cloned();
+        if holder.is_none() {
+            servers.insert(id.clone(), server.clone());
         }
-        servers.insert(id.clone(), server);
-        Ok(())
+        holder
     }
 }
 
@@ -89,12 +96,45 @@ impl LinuxHost {
             refusal(format!("cannot find the files behind {directory}: {error}"))
         })?;
         let name = task.name.clone();
-        (self.databases.claim(id, Server { name, pid, files })).map_err(|other| {
-            refusal(format!(
+        let server = Server { name, pid, files };
+        if let Some(Server { name: other, .. }) = self.databases.claim(id, &server) {
+            return Err(refusal(format!(
                 "{other} and {} would both write to the database in {directory}, which corrupts it: stop {other}, or give each its own volume",
                 task.name
-            ))
-        })
+            )));
+        }
+        // A full disk must not keep a database from starting.
+        if let Err(error) = self.write_claim(id, &server).await {
+            warn!(container = %id, %error, "cannot record which files a database server uses");
+        }
+        Ok(())
+    }
+
+    /// Restores the claim of a container that an earlier process of this node has started.
+    pub(super) async fn restore_database_claim(&self, id: &ContainerId, pid: u32) {
+        match self.read_claim(id).await {
+            Ok(Some(server)) if server.pid == pid => drop(self.databases.claim(id, &server)),
+            // The container is no server, or only an earlier run of it was.
+            Ok(_) => {}
+            Err(error) => {
+                warn!(container = %id, %error, "cannot read which files a database server uses");
+            }
+        }
+    }
+
+    async fn write_claim(&self, id: &ContainerId, server: &Server) -> io::Result<()> {
+        let path = self.drivers.containers.directory(id).join(CLAIM_FILE);
+        let text = serde_json::to_vec(server)?;
+        // The claim ends with the boot, so it needs no fsync.
+        let write =
+            move || durable::replace_with(&path, Durability::Atomic, |file| file.write_all(&text));
+        tasks::blocking(write).await
+    }
+
+    async fn read_claim(&self, id: &ContainerId) -> io::Result<Option<Server>> {
+        let path = self.drivers.containers.directory(id).join(CLAIM_FILE);
+        let text = if_exists::found(tokio::fs::read(path).await)?;
+        Ok(text.map(|text| serde_json::from_slice(&text)).transpose()?)
     }
 }
 

@@ -293,7 +293,10 @@ impl LinuxHost {
                 self.kill_unstarted(&container.id).await;
                 ContainerPhase::Unprepared
             }
-            DriverPhase::Running { started_at, .. } => ContainerPhase::Unadopted { started_at },
+            DriverPhase::Running { started_at, pid } => {
+                self.restore_database_claim(&container.id, pid).await;
+                ContainerPhase::Unadopted { started_at }
+            }
             DriverPhase::Ended(exit) => ContainerPhase::Ended(exit),
         };
         HostContainer {

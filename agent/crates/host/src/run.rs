@@ -346,9 +346,6 @@ impl LinuxHost {
                 ImageDefaults::default()
             }
         };
-        if let Err(error) = self.claim_database(run, &defaults, pid).await {
-            warn!(container = %id, error = error.reason, "cannot reserve the files of a running database");
-        }
         // The managers keep the last report, so this is no reason to fail a running container.
         let borrowed_volumes = self.borrowed_volumes(run).await.unwrap_or_else(|error| {
             warn!(%error, "cannot read which volumes a running container borrows");

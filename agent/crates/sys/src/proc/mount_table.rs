@@ -9,6 +9,8 @@ use std::os::fd::{AsFd, AsRawFd as _};
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::PathBuf;
 
+use serde::{Deserialize, Serialize};
+
 pub const PATH: &str = "/proc/thread-self/mountinfo";
 
 /// One line of the mount table.
@@ -28,7 +30,7 @@ pub struct MountEntry {
 }
 
 /// A path within a file system. It is the same through every symbolic link and bind mount.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Location {
     /// `MAJOR:MINOR`.
     device: String,
