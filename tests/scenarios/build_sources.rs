@@ -85,6 +85,10 @@ fn a_repository_comes_with_its_submodules_and_tag_and_without_its_credentials() 
     assert_eq!(as_user("umask 077"), "644\n755\n");
     let ambiguous = "ADD git://127.0.0.1/leaf.git#both /src\nRUN grep newer /src/file";
     build(&host, ambiguous, "").succeeds();
+    for reference in ["", "#main"] {
+        let add = format!("ADD git://127.0.0.1/sha256.git{reference} /src");
+        build(&host, &format!("{add}\nRUN grep sha256 /src/file"), "").succeeds();
+    }
     context(&format!("http://{private}")).fails_with(1);
     context(&format!(
         "{secret} --build-arg BUILDKIT_CONTEXT_KEEP_GIT_DIR=1 http://{private}"

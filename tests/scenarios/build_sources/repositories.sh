@@ -20,7 +20,11 @@ git -C leaf.git commit -qam newer
 # A branch and a tag with the same name.
 git -C leaf.git branch both
 git -C leaf.git tag both HEAD^
-for name in leaf middle top; do
+git init -q -b main --object-format=sha256 sha256.git
+echo sha256 >sha256.git/file
+git -C sha256.git add .
+git -C sha256.git commit -qm sha256
+for name in leaf middle top sha256; do
     git clone -q --bare "$name.git" "served/private/$name.git"
     git -C "served/private/$name.git" update-server-info
 done

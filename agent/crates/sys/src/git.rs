@@ -79,21 +79,13 @@ impl Git {
         git
     }
 
-    /// Creates an empty repository whose remote `origin` has this URL.
-    pub async fn init(&self, url: &str) -> Result<(), GitError> {
-        self.init_with(url, &[]).await
-    }
-
-    /// Like [`Git::init`], with the object format that the ID of one of the remote's commits has.
-    pub async fn init_for(&self, url: &str, commit: &str) -> Result<(), GitError> {
+    /// Creates an empty repository whose remote `origin` has this URL. The ID of any commit of the remote determines the
+    /// object format.
+    pub async fn init(&self, url: &str, commit: &str) -> Result<(), GitError> {
         // Git before 2.29 has no such option.
-        let is_sha256 = commit.len() == 64;
-        let format = is_sha256.then_some("--object-format=sha256");
-        self.init_with(url, format.as_slice()).await
-    }
-
-    async fn init_with(&self, url: &str, options: &[&str]) -> Result<(), GitError> {
-        self.run(&[&["init", "--quiet"], options].concat()).await?;
+        let format = (commit.len() == 64).then_some("--object-format=sha256");
+        self.run(&[&["init", "--quiet"], format.as_slice()].concat())
+            .await?;
         self.run(&["remote", "add", "--", "origin", url]).await?;
         Ok(())
     }
@@ -210,7 +202,7 @@ mod tests {
 
         let mut git = Git::default().in_directory(clone.path());
         let url = format!("file://{}", origin.path().display());
-        git.init(&url).await.unwrap();
+        git.init(&url, &commit).await.unwrap();
         let refused = git.fetch("HEAD", History::Shallow).await;
         assert!(matches!(refused, Err(GitError::Failed { action, .. }) if action == "fetch"));
 
@@ -246,7 +238,7 @@ mod tests {
             let mut git = Git::default().in_directory(clone.path());
             git.environment = vec![("GIT_ALLOW_PROTOCOL".into(), "file".into())];
             let url = format!("file://{}", origin.path().display());
-            git.init_for(&url, &commit).await.unwrap();
+            git.init(&url, &commit).await.unwrap();
             git.fetch("HEAD", History::Shallow).await.unwrap();
             git.check_out(&commit).await.unwrap();
         }

@@ -1,7 +1,7 @@
 //! Checks out a Git repository with the host's `git`.
 //!
 //! ```text
-//! init ─► fetch ─► checkout ─► submodules, recursively ─► remove `.git`, or make it reproducible
+//! ls-remote ─► init ─► fetch ─► checkout ─► submodules, recursively ─► remove `.git`, or make it reproducible
 //! ```
 //!
 //! Credentials reach `git` through its environment, and apply only to the repository's own server. They are never written to
@@ -48,8 +48,7 @@ pub async fn clone(
         return Err(FetchError::InvalidReference { url, reference });
     }
     let (repository, origin) = Repository::new(source, credentials, directory)?;
-    repository.git.init(&origin).await?;
-    let reference = &repository.prefer_branch(reference).await?;
+    let reference = &repository.init(&origin, reference).await?;
     let commit = repository.fetch(source, reference).await?;
     if let Some(expected) = &source.checksum {
         repository.verify(source, &commit, expected).await?;
@@ -152,16 +151,18 @@ impl<'a> Repository<'a> {
         Ok((Self { directory, git }, origin))
     }
 
-    /// Returns the full name of the branch with this name, if there is one. `git fetch` would
-    /// otherwise pick a tag with the same name.
-    async fn prefer_branch(&self, reference: &str) -> Result<String, FetchError> {
+    /// Creates the repository with the object format of the remote. Returns the reference to fetch: the full name of the
+    /// branch with this name, if there is one, because `git fetch` would prefer a tag with the same name.
+    async fn init(&self, origin: &str, reference: &str) -> Result<String, FetchError> {
         let branch = format!("refs/heads/{reference}");
-        if reference == "HEAD" || reference.starts_with("refs/") {
-            return Ok(reference.to_owned());
-        }
-        let found = self.git.run(&["ls-remote", "origin", &branch]).await?;
-        let mut names = found.lines().filter_map(|line| line.split_once('\t'));
-        let is_branch = names.any(|(_, name)| name == branch);
+        let list = ["ls-remote", "--", origin, "HEAD", reference];
+        let listed = self.git.run(&list).await?;
+        let listed = Vec::from_iter(listed.lines().filter_map(|line| line.split_once('\t')));
+        // If no name matches, the reference can only be a commit.
+        let commit = listed.first().map_or(reference, |(commit, _)| commit);
+        self.git.init(origin, commit).await?;
+        let is_full_name = reference == "HEAD" || reference.starts_with("refs/");
+        let is_branch = !is_full_name && listed.iter().any(|(_, name)| *name == branch);
         Ok(if is_branch {
             branch
         } else {

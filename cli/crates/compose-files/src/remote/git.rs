@@ -81,7 +81,7 @@ async fn check_out(url: &str, commit: &str, root: &Path) -> Result<(), FetchErro
     let staging =
         StagingDirectory::new(root.to_owned()).map_err(|cause| io_error("create", root, &cause))?;
     let git = user_git().in_directory(staging.path());
-    git.init_for(url, commit).await.map_err(git_error)?;
+    git.init(url, commit).await.map_err(git_error)?;
     git.fetch(commit, History::Shallow)
         .await
         .map_err(git_error)?;

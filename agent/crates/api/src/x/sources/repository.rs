@@ -175,7 +175,7 @@ impl Repository {
         directory: &Path,
     ) -> Result<String, RepositoryError> {
         let git = self.git.owning(directory);
-        git.init_for(&self.spec.url, &head.commit).await?;
+        git.init(&self.spec.url, &head.commit).await?;
         match git.fetch(&head.name, History::Shallow).await {
             Err(GitError::Failed { .. }) => git.fetch(&head.name, History::Complete).await?,
             fetched => fetched?,
