@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use wharfie_model::container::Protocol;
 use wharfie_model::http_route::INGRESS_PORTS;
+use wharfie_sys::if_exists;
 
 use self::ruleset::{Hook, Table, Tool};
 use self::trace::{Packet, Path};
@@ -157,9 +158,12 @@ impl Conflicts {
     }
 }
 
-/// Returns whether the host has a global-scope IPv6 address, other than on our bridges.
+/// Returns whether the host has a global-scope IPv6 address, other than on our bridges. If the addresses cannot be read, it may have one.
 pub(super) fn is_reachable_by_ipv6() -> bool {
-    let addresses = std::fs::read_to_string("/proc/thread-self/net/if_inet6").unwrap_or_default();
+    // A kernel without IPv6 has no such file.
+    let Ok(addresses) = if_exists::text("/proc/thread-self/net/if_inet6") else {
+        return true;
+    };
     addresses.lines().any(|line| {
         let words: Vec<&str> = line.split_ascii_whitespace().collect();
         matches!(words[..], [_, _, _, "00", _, name] if !name.starts_with("wh-"))
