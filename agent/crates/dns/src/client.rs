@@ -189,7 +189,8 @@ impl NameServers {
         };
         let networks = self.known().networks.clone();
         let update = Request::Update(networks);
-        let _: Result<(), String> = self.companion.request(&update).await?;
+        let result: Result<(), String> = self.companion.request(&update).await?;
+        result.map_err(io::Error::other)?;
         let servers = self.clone();
         *watcher = Some(tasks::spawn(servers.restart_after(stream)));
         Ok(())
