@@ -230,12 +230,17 @@ fn a_node_keeps_the_unique_name_that_it_got_when_it_joined() {
     let process = format!("cat /proc/{}/comm", cluster.host(1).agent_pid());
     assert_eq!(cluster.host(1).shell(&process).stdout, "wharfie\n");
 
-    let rename = |name| {
-        cluster
-            .host(0)
-            .wharfie(&format!("node update --name {name} node0-2"))
+    let manager = cluster.host(0);
+    let id_of = |name: &str| {
+        let shown = manager.wharfie(&format!("node inspect {name}")).succeeds();
+        let nodes: serde_json::Value = serde_json::from_str(&shown.stdout).unwrap();
+        nodes[0]["id"].as_str().unwrap().to_owned()
     };
+    let (manager_id, worker_id) = (id_of("node0"), id_of("node0-2"));
+    let rename = |name: &str| manager.wharfie(&format!("node update --name {name} {worker_id}"));
     rename("NODE0").fails_with(1).says("already in use");
+    // This name also abbreviates the manager's ID.
+    rename(&manager_id[..6]).succeeds();
     rename("db").succeeds();
     cluster.kill(1);
     cluster.within(secs(60), "the worker is down", || {

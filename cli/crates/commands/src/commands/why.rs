@@ -456,6 +456,19 @@ mod tests {
         );
     }
 
+    /// A reason quotes the definition, which a stack token may have written.
+    #[test]
+    fn a_reason_cannot_forge_a_line() {
+        let why = why(serde_json::json!({
+            "stack": "shop", "service": "web", "wanted": 1, "running": 0, "phase": "progressing",
+            "reason": "a\nforged", "nodes": [], "unschedulable": null,
+            "waiting": [{"name": "w", "node": null, "state": "pending", "since": 0, "reason": "b\nforged"}],
+            "failures": [{"id": "1f", "name": "w", "node": null, "at": 0, "exit_code": null, "reason": "c\nforged"}],
+        }));
+        let text = text(&why, &[None], Timestamp::from_second(1).unwrap());
+        assert_eq!(text.matches(" forged").count(), 3, "{text}");
+    }
+
     #[test]
     fn explains_waiting_containers_ineligible_nodes_and_failures() {
         let second = |second: u64| second * 1_000_000_000;
