@@ -39,6 +39,8 @@ use crate::state::{Change, State};
 
 /// Some decisions compare each service of a stack with each other one.
 const MAX_SERVICES: usize = 500;
+/// The start order of each service is searched through all of these.
+const MAX_DEPENDENCIES: usize = 1000;
 
 /// Everything in a request that is outside its scope.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,6 +84,16 @@ pub fn check_stack(state: &State, scope: &StackScope, stack: &Stack) -> Result<(
     let added = services.keys().filter(|it| !deployed.contains(it)).count();
     if added > 0 && deployed.len() + added > MAX_SERVICES {
         let what = format!("more than {MAX_SERVICES} services");
+        review.about("stack", name).forbid(what);
+        return review.finish();
+    }
+    let kept = state.stack_services(name).map(|service| &*service.spec);
+    let kept = kept.filter(|spec| !services.contains_key(&spec.name));
+    let dependencies = kept
+        .chain(services.values())
+        .map(|spec| spec.depends_on.len());
+    if dependencies.sum::<usize>() > MAX_DEPENDENCIES {
+        let what = format!("more than {MAX_DEPENDENCIES} entries in `depends_on`");
         review.about("stack", name).forbid(what);
         return review.finish();
     }

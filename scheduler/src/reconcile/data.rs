@@ -23,6 +23,7 @@ pub mod image_volumes;
 pub(crate) mod inventory;
 pub mod loss;
 pub mod shared;
+pub(crate) mod sharing;
 pub mod standalone;
 pub mod survey;
 
@@ -40,10 +41,6 @@ use wharfie_model::task::{DesiredState, Task};
 use super::{own_volumes, place};
 use crate::assignment::{filled_for_slot, joined_containers, joined_from, spec_of};
 use crate::state::{Draft, State, is_on_node};
-
-/// Depth limit for `volumes_from`: a container may share the volumes of another that in turn shares
-/// them.
-pub(crate) const MAX_SHARING_DEPTH: usize = 8;
 
 /// Data that a container needs, and the nodes that have it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -173,7 +170,13 @@ fn each_requirement(
 
 /// Returns the data that a container has on its node, directly or through `volumes_from`.
 pub(crate) fn held_by(state: &State, task: &Task) -> BTreeSet<Data> {
-    held_within(state, task, MAX_SHARING_DEPTH)
+    let local_sources = |borrower: &Task| {
+        let sources = volume_sources(state, borrower).into_iter().flatten();
+        let local = sources.filter(|other| is_on_node(other) && other.node == task.node);
+        Vec::from_iter(local.map(Arc::as_ref))
+    };
+    let tasks = sharing::reachable(task, local_sources).into_iter();
+    tasks.flat_map(|task| held_directly(state, task)).collect()
 }
 
 /// Returns the container's node if it is drained and the container has data there. A replica then
@@ -329,7 +332,7 @@ fn volume_records(state: &State, spec: &ServiceSpec, task: Option<&Task>) -> Vec
     container.named_volumes().filter_map(record).collect()
 }
 
-fn held_within(state: &State, task: &Task, depth: usize) -> BTreeSet<Data> {
+fn held_directly(state: &State, task: &Task) -> BTreeSet<Data> {
     let (Some(node), Some(service), Some(spec)) =
         (&task.node, state.service_of(task), spec_of(state, task))
     else {
@@ -350,15 +353,9 @@ fn held_within(state: &State, task: &Task, depth: usize) -> BTreeSet<Data> {
     if keeps_anonymous_volumes(service, task) {
         held.insert(anonymous_volumes(task));
     }
-    let sources = volume_sources(state, task);
-    if sources.iter().any(Option::is_none) {
+    if volume_sources(state, task).iter().any(Option::is_none) {
         let borrowed = task.status.borrowed().filter(is_here);
         held.extend(borrowed.map(|name| Data::Volume { name: name.into() }));
-    }
-    if depth > 0 {
-        let sources = (sources.into_iter().flatten())
-            .filter(|other| is_on_node(other) && other.node == task.node);
-        held.extend(sources.flat_map(|other| held_within(state, other, depth - 1)));
     }
     held
 }

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use wharfie_model::dependency;
-use wharfie_model::id::ServiceId;
+use wharfie_model::id::{ServiceId, TaskId};
 use wharfie_model::node::NodeStatus;
 use wharfie_model::rollout::RolloutPhase;
 use wharfie_model::service::{
@@ -78,6 +78,14 @@ impl Needs {
     }
 }
 
+/// The results of one search so far. With them, a search visits each service once for each depth, and not once for each
+/// path that leads to it.
+#[derive(Default)]
+struct Visited {
+    conditions: BTreeMap<(ServiceId, Needs, usize), Gate>,
+    waves: BTreeMap<TaskId, Gate>,
+}
+
 /// Records why tasks are held back, and returns the tasks that can be placed.
 pub(super) fn pass(draft: &mut Draft<'_>) -> Vec<Arc<Task>> {
     let state = draft.state();
@@ -93,7 +101,8 @@ pub(super) fn pass(draft: &mut Draft<'_>) -> Vec<Arc<Task>> {
         .filter(|service| service.removal.is_some() && has_live_container(state, service))
         .cloned()
         .collect();
-    let mut gates: BTreeMap<(ServiceId, Needs), Gate> = BTreeMap::new();
+    // The pass changes only the reasons of pending tasks, which no condition reads.
+    let mut visited = Visited::default();
     let mut open = Vec::new();
     for task in waiting {
         if let Some(reason) = previous_run(draft.state(), &task) {
@@ -123,10 +132,9 @@ pub(super) fn pass(draft: &mut Draft<'_>) -> Vec<Arc<Task>> {
             continue;
         }
         let needs = Needs::of(draft.state(), &service, &task);
-        let gate = gates.entry((service.id.clone(), needs)).or_insert_with(|| {
-            check_dependencies(draft.state(), &service, needs, MAX_DEPENDENCY_DEPTH)
-        });
-        match &with_wave(draft.state(), &service, &task, gate.clone()) {
+        let state = draft.state();
+        let gate = check_dependencies(state, &service, needs, MAX_DEPENDENCY_DEPTH, &mut visited);
+        match &with_wave(&service, gate, || wave::of_task(state, &service, &task)) {
             Gate::Open => open.push(task.clone()),
             Gate::Failed(_) if task.waits_for == WaitsFor::UnfailedDependencies => {
                 open.push(task.clone())
@@ -223,7 +231,7 @@ pub(super) fn is_unmigrated(service: &Service, task: &Task) -> bool {
 
 /// Returns the worst result across all of a service's dependencies.
 pub fn gate(state: &State, service: &Service) -> Gate {
-    check_dependencies(state, service, Needs::ALL, MAX_DEPENDENCY_DEPTH)
+    gate_with(state, service, Needs::ALL)
 }
 
 /// Returns whether an update or a rollback may replace running containers now. Until then they are
@@ -278,7 +286,7 @@ pub(super) fn lasting_failure(state: &State, service: &Service) -> Option<String
                 return None;
             }
             // With depth zero, any failure is the dependency's own.
-            match check_dependency(state, service, name, dependency, 0) {
+            match check_dependency(state, service, name, dependency, 0, &mut Visited::default()) {
                 Gate::Failed(reason) => Some(reason),
                 Gate::Open | Gate::Waiting(_) => None,
             }
@@ -293,7 +301,9 @@ pub(crate) fn gate_of_task(state: &State, service: &Service, task: &Task) -> Gat
     }
     let conditions = gate_with(state, service, Needs::of(state, service, task));
     match task.waits_for {
-        WaitsFor::Dependencies => with_wave(state, service, task, conditions),
+        WaitsFor::Dependencies => {
+            with_wave(service, conditions, || wave::of_task(state, service, task))
+        }
         WaitsFor::Nothing | WaitsFor::UnfailedDependencies => conditions,
     }
 }
@@ -314,19 +324,20 @@ fn gate_with(state: &State, service: &Service, needs: Needs) -> Gate {
     if needs.waits_for == WaitsFor::Nothing {
         return Gate::Open;
     }
-    match check_dependencies(state, service, needs, MAX_DEPENDENCY_DEPTH) {
+    let visited = &mut Visited::default();
+    match check_dependencies(state, service, needs, MAX_DEPENDENCY_DEPTH, visited) {
         Gate::Failed(_) if needs.waits_for == WaitsFor::UnfailedDependencies => Gate::Open,
         gate => gate,
     }
 }
 
 /// Adds the [`wave`] to the result of the conditions.
-fn with_wave(state: &State, service: &Service, task: &Task, conditions: Gate) -> Gate {
+fn with_wave(service: &Service, conditions: Gate, wave: impl FnOnce() -> Gate) -> Gate {
     // The first deployment of a large stack has many services that wait.
     if service.rollout.phase == RolloutPhase::Deploying && conditions != Gate::Open {
         return conditions;
     }
-    worse(conditions, || wave::of_task(state, service, task))
+    worse(conditions, wave)
 }
 
 /// Returns the worse result. A failure takes precedence, and a condition is the best explanation
@@ -342,7 +353,29 @@ fn worse(conditions: Gate, wave: impl FnOnce() -> Gate) -> Gate {
 }
 
 /// Checks the dependencies, and their transitive dependencies up to `depth`.
-fn check_dependencies(state: &State, service: &Service, needs: Needs, depth: usize) -> Gate {
+fn check_dependencies(
+    state: &State,
+    service: &Service,
+    needs: Needs,
+    depth: usize,
+    visited: &mut Visited,
+) -> Gate {
+    let key = (service.id.clone(), needs, depth);
+    if let Some(known) = visited.conditions.get(&key) {
+        return known.clone();
+    }
+    let gate = check_conditions(state, service, needs, depth, visited);
+    visited.conditions.insert(key, gate.clone());
+    gate
+}
+
+fn check_conditions(
+    state: &State,
+    service: &Service,
+    needs: Needs,
+    depth: usize,
+    visited: &mut Visited,
+) -> Gate {
     let Some(stack) = &service.stack else {
         return Gate::Open;
     };
@@ -365,9 +398,9 @@ fn check_dependencies(state: &State, service: &Service, needs: Needs, depth: usi
         let gate = if let Some(gate) = check_skipped_volume_source(state, service, name) {
             gate
         } else if is_migration(&dependency) {
-            check_migration(state, service, (name, dependency), needs, depth)
+            check_migration(state, service, (name, dependency), needs, depth, visited)
         } else {
-            check_dependency(state, service, name, dependency, depth)
+            check_dependency(state, service, name, dependency, depth, visited)
         };
         match gate {
             Gate::Open => {}
@@ -437,9 +470,10 @@ fn check_migration(
     (name, dependency): (&str, Dependency),
     needs: Needs,
     depth: usize,
+    visited: &mut Visited,
 ) -> Gate {
     if !needs.is_migrated {
-        let gate = check_dependency(state, dependent, name, dependency, depth);
+        let gate = check_dependency(state, dependent, name, dependency, depth, visited);
         if gate != Gate::Open {
             return gate;
         }
@@ -449,7 +483,7 @@ fn check_migration(
     else {
         return Gate::Open;
     };
-    match check_dependencies(state, migration, needs, depth) {
+    match check_dependencies(state, migration, needs, depth, visited) {
         // The migration may have a newer version, with dependencies that this run has never needed.
         Gate::Failed(_) if needs.is_migrated => Gate::Open,
         gate => gate,
@@ -495,6 +529,7 @@ fn check_dependency(
     name: &str,
     dependency: Dependency,
     depth: usize,
+    visited: &mut Visited,
 ) -> Gate {
     let stack = dependent.stack.as_deref().unwrap_or_default();
     let service = state.service_named(stack, name);
@@ -551,7 +586,9 @@ fn check_dependency(
                 Gate::Waiting(format!("waiting for the update of {name}"))
             }
             None => Gate::Waiting(waiting_reason(name, dependency.condition)),
-            Some(task) => gate_of_dependency(state, service, task, dependency.condition, depth),
+            Some(task) => {
+                gate_of_dependency(state, service, task, dependency.condition, depth, visited)
+            }
         };
         if gate != Gate::Open {
             return gate;
@@ -579,6 +616,7 @@ fn gate_of_dependency(
     task: &Task,
     condition: DependencyCondition,
     depth: usize,
+    visited: &mut Visited,
 ) -> Gate {
     let name = &service.spec.name;
     let ended = restart::is_final(state, task);
@@ -617,8 +655,14 @@ fn gate_of_dependency(
     if depth == 0 || task.waits_for != WaitsFor::Dependencies {
         return Gate::Waiting(words);
     }
-    let conditions = check_dependencies(state, service, Needs::ALL, depth - 1);
-    match with_wave(state, service, task, conditions) {
+    let conditions = check_dependencies(state, service, Needs::ALL, depth - 1, visited);
+    let wave = || {
+        let known = visited.waves.entry(task.id.clone());
+        known
+            .or_insert_with(|| wave::of_task(state, service, task))
+            .clone()
+    };
+    match with_wave(service, conditions, wave) {
         // The dependency itself is held back permanently.
         Gate::Failed(reason) if !has_run(state, task) => Gate::Failed(reason),
         Gate::Failed(_) | Gate::Waiting(_) | Gate::Open => Gate::Waiting(words),

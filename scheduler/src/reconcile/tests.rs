@@ -5,6 +5,7 @@ mod backups;
 mod canaries;
 mod colocation;
 mod data;
+mod dense_graphs;
 mod disruption;
 mod drain;
 mod failed_updates;

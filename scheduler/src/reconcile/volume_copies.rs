@@ -27,7 +27,7 @@ use wharfie_model::time::Timestamp;
 use wharfie_model::volume::{Volume, VolumeCopy};
 
 use super::colocation::Ties;
-use super::data::{self, MAX_SHARING_DEPTH};
+use super::data::{self, sharing};
 use super::slot::{self, RerunCause};
 use super::{allocate, own_volumes, place, stop};
 use crate::assignment::joined_containers;
@@ -124,9 +124,10 @@ pub fn delays_copy(state: &State, task: &Task) -> bool {
 /// [must finish](must_finish). That task would fail, or start over in the new namespace.
 pub fn would_interrupt_job(state: &State, volume: &str) -> bool {
     let would_stop = |owner: &Task| slot::is_live(owner) && is_stopped_for(state, owner, volume);
-    state.tasks.values().any(|task| {
-        joins_namespace(state, task, &would_stop, MAX_SHARING_DEPTH) && must_finish(state, task)
-    })
+    state
+        .tasks
+        .values()
+        .any(|task| joins_namespace(state, task, &would_stop) && must_finish(state, task))
 }
 
 /// Returns whether a copy of the volume stops the task, or keeps it from starting.
@@ -135,26 +136,20 @@ fn is_stopped_for(state: &State, task: &Task, volume: &str) -> bool {
 }
 
 /// Returns whether a task joins a namespace of a matching container, directly or through others.
-fn joins_namespace(
-    state: &State,
-    task: &Task,
-    is_match: &dyn Fn(&Task) -> bool,
-    depth: usize,
-) -> bool {
-    let (Some(service), Some(spec)) = (state.service_of(task), spec_of(state, task)) else {
-        return false;
+fn joins_namespace(state: &State, task: &Task, is_match: &dyn Fn(&Task) -> bool) -> bool {
+    let owners = |sharer: &Task| {
+        let spec = spec_of(state, sharer).filter(|spec| spec.container.shares_namespace());
+        let Some((service, spec)) = state.service_of(sharer).zip(spec) else {
+            return Vec::new();
+        };
+        joined_containers(state, service, &spec.container, sharer)
+            .iter()
+            .filter(|(kind, _)| kind.namespace().is_some())
+            .filter_map(|(_, container)| state.container(container).map(Arc::as_ref))
+            .collect()
     };
-    if depth == 0 || !spec.container.shares_namespace() {
-        return false;
-    }
-    joined_containers(state, service, &spec.container, task)
-        .iter()
-        .filter(|(kind, _)| kind.namespace().is_some())
-        .filter_map(|(_, container)| state.container(container))
-        .any(|owner| {
-            let owner: &Task = owner;
-            is_match(owner) || joins_namespace(state, owner, is_match, depth - 1)
-        })
+    let mut others = sharing::reachable(task, owners).into_iter().skip(1);
+    others.any(is_match)
 }
 
 /// Returns whether a task must not start during a copy of the volume, because it mounts the volume,
@@ -166,7 +161,7 @@ pub(super) fn holds_back(state: &State, task: &Task, volume: &str) -> bool {
         followers.iter().any(|other| other.id == task.id)
     };
     mounts(state, task, volume)
-        || joins_namespace(state, task, &is_stopped, MAX_SHARING_DEPTH)
+        || joins_namespace(state, task, &is_stopped)
         || destination(state, volume).is_some_and(is_moving)
 }
 
@@ -521,7 +516,7 @@ pub fn users(state: &State, volume: &str) -> Vec<Arc<Task>> {
 /// volumes. The definitions tell what it mounts from its next start on, and its node tells what it
 /// has borrowed, even from a container that no longer exists.
 pub fn mounts(state: &State, task: &Task, volume: &str) -> bool {
-    (borrows(state, task, volume) || mounts_within(state, task, volume, MAX_SHARING_DEPTH))
+    (borrows(state, task, volume) || mounts_by_definition(state, task, volume))
         && !has_separate_copy(state, task, volume)
 }
 
@@ -544,25 +539,21 @@ pub fn borrows(state: &State, task: &Task, volume: &str) -> bool {
     status.borrowed().any(|name| name == volume)
 }
 
-fn mounts_within(state: &State, task: &Task, volume: &str, depth: usize) -> bool {
-    let Some(spec) = spec_of(state, task) else {
-        return false;
-    };
-    let spec = own_volumes::with_names(state, spec, task);
-    if spec.container.named_volumes().any(|name| name == volume)
-        || data::bind_backups::writes(state, task, volume)
-    {
-        return true;
-    }
-    if depth == 0 || spec.container.volumes_from.is_empty() {
-        return false;
-    }
-    data::volume_sources(state, task)
-        .into_iter()
-        .flatten()
-        .any(|other| {
-            borrows(state, other, volume) || mounts_within(state, other, volume, depth - 1)
+fn mounts_by_definition(state: &State, task: &Task, volume: &str) -> bool {
+    let mounts_directly = |task: &Task| {
+        spec_of(state, task).is_some_and(|spec| {
+            let spec = own_volumes::with_names(state, spec, task);
+            spec.container.named_volumes().any(|name| name == volume)
+                || data::bind_backups::writes(state, task, volume)
         })
+    };
+    let sources = |borrower: &Task| {
+        let sources = data::volume_sources(state, borrower).into_iter();
+        sources.flatten().map(Arc::as_ref)
+    };
+    mounts_directly(task)
+        || (sharing::reachable(task, sources).into_iter().skip(1))
+            .any(|source| borrows(state, source, volume) || mounts_directly(source))
 }
 
 /// Returns a container that would not get its `volumes_from` again after a move to this node. There
@@ -581,8 +572,7 @@ pub fn cut_off_borrower(state: &State, volume: &str, to: &NodeId) -> Option<Arc<
             && (data::volume_sources(state, task)
                 .into_iter()
                 .any(is_missing)
-                || borrows(state, task, volume)
-                    && !mounts_within(state, task, volume, MAX_SHARING_DEPTH))
+                || borrows(state, task, volume) && !mounts_by_definition(state, task, volume))
     })
 }
 

@@ -463,6 +463,19 @@ fn the_number_of_services_is_limited() {
 }
 
 #[test]
+fn the_number_of_dependencies_is_limited() {
+    // Each service depends on all earlier ones: 990 entries for 45 services, and 1,035 for 46.
+    let line = |number: usize| {
+        let needs = (0..number).map(|other| format!(" needs s{other}:started"));
+        format!("s{number} v1{}\n", String::from_iter(needs))
+    };
+    for (count, expected) in [(45, ""), (46, "never")] {
+        let file = services(&String::from_iter((0..count).map(line)), &[]);
+        assert_eq!(missing(&mut World::new(), "", file), expected);
+    }
+}
+
+#[test]
 fn an_administrators_edit_of_a_scopes_service_is_not_inherited() {
     let (mut world, [.., join]) = (World::new(), joins("agent"));
     assert_eq!(

@@ -9,7 +9,7 @@ use wharfie_model::database;
 use wharfie_model::id::ServiceId;
 use wharfie_model::service::Service;
 
-use crate::reconcile::data::MAX_SHARING_DEPTH;
+use crate::reconcile::data::sharing::MAX_SHARING_DEPTH;
 use crate::reconcile::slot;
 use crate::state::State;
 

@@ -13,7 +13,7 @@ use wharfie_model::service::{ServiceMode, ServiceSpec, UpdateOrder};
 use wharfie_model::task::{DesiredState, Task, TaskState};
 
 use super::standalone::NO_STACK;
-use super::{MAX_SHARING_DEPTH, host_paths, volume_sources};
+use super::{host_paths, sharing, volume_sources};
 use crate::assignment::{container_data, spec_of};
 use crate::reconcile::{gate, own_volumes, slot, volume_copies};
 use crate::state::{Change, Draft, State};
@@ -65,7 +65,17 @@ pub(in crate::reconcile) fn skip_down_nodes(draft: &mut Draft<'_>) {
 
 /// Returns the shared data that a container writes to, directly or through `volumes_from`.
 pub(crate) fn written(state: &State, task: &Task) -> BTreeSet<Data> {
-    written_within(state, task, MAX_SHARING_DEPTH)
+    let writable_sources = |borrower: &Task| {
+        let entries =
+            (spec_of(state, borrower).into_iter()).flat_map(|spec| &spec.container.volumes_from);
+        let sources = entries.zip(volume_sources(state, borrower));
+        let writable = sources.filter_map(|(from, source)| source.filter(|_| !from.read_only));
+        Vec::from_iter(writable.map(Arc::as_ref))
+    };
+    let tasks = sharing::reachable(task, writable_sources).into_iter();
+    tasks
+        .flat_map(|task| written_directly(state, task))
+        .collect()
 }
 
 /// Returns whether a container writes to shared data, and its service never has two containers that
@@ -129,30 +139,19 @@ pub(in crate::reconcile) fn awaited_first_user(
     })
 }
 
-fn written_within(state: &State, task: &Task, depth: usize) -> BTreeSet<Data> {
+fn written_directly(state: &State, task: &Task) -> BTreeSet<Data> {
     let Some(spec) = spec_of(state, task) else {
         return BTreeSet::new();
     };
     let fill =
         |text: &str| content_template::fill(text, &container_data(state, spec, task)).into_owned();
-    let mut data: BTreeSet<Data> = writable_mounts(state, spec)
+    writable_mounts(state, spec)
         .filter_map(|mount| match &mount.source {
             MountSource::Volume { name, .. } => Some(Data::Volume { name: fill(name) }),
             MountSource::Bind { path, .. } => Some(host_paths::data(NO_STACK, &fill(path))),
             _ => None,
         })
-        .collect();
-    for (from, source) in spec
-        .container
-        .volumes_from
-        .iter()
-        .zip(volume_sources(state, task))
-    {
-        if let Some(source) = source.filter(|_| !from.read_only && depth > 0) {
-            data.extend(written_within(state, source, depth - 1));
-        }
-    }
-    data
+        .collect()
 }
 
 fn writable_mounts<'a>(state: &'a State, spec: &'a ServiceSpec) -> impl Iterator<Item = &'a Mount> {
