@@ -70,8 +70,7 @@ impl Conflicts {
     pub(super) fn forwarding(&self, family: Family) -> Vec<String> {
         let paths = [Path::ToContainer, Path::FromContainer].into_iter();
         let chains = paths.flat_map(|path| self.dropping(family, path));
-        // Without our chain, iptables is about to get it, or the host has no containers.
-        let chains = chains.filter(|it| !it.is_iptables_filter() || it.table.names_our_bridges());
+        let chains = chains.filter(DroppingChain::is_lasting);
         let sentences = BTreeSet::from_iter(chains.map(|chain| chain.forward_warning()));
         sentences.into_iter().collect()
     }
@@ -107,11 +106,16 @@ impl Conflicts {
             target,
             protocol,
         };
-        let chain = self.dropping(Family::V4, path).next()?;
-        let command = chain.opening(path.port_at(chain.hook)?, protocol);
+        let chain = (self.dropping(Family::V4, path)).find(DroppingChain::is_lasting)?;
+        let command = match chain.hook {
+            // One sentence already covers all ports.
+            Hook::Forward if !self.forwarding(Family::V4).is_empty() => return None,
+            Hook::Forward => chain.trusting_bridges(),
+            hook => format!("`{}`", chain.opening(path.port_at(hook)?, protocol)),
+        };
         let protocol = protocol.as_str();
         Some(format!(
-            "the host's firewall blocks the published port {port}/{protocol} ({chain}); open it with `{command}`"
+            "the host's firewall blocks the published port {port}/{protocol} ({chain}); open it with {command}"
         ))
     }
 
@@ -180,6 +184,11 @@ struct DroppingChain<'a> {
 impl DroppingChain<'_> {
     fn is_iptables_filter(&self) -> bool {
         self.table.name == "filter" && matches!(self.table.tool, Tool::Iptables(_) | Tool::Ufw(_))
+    }
+
+    /// Without our chain, iptables is about to get it, or the host has no containers.
+    fn is_lasting(&self) -> bool {
+        !self.is_iptables_filter() || self.table.names_our_bridges()
     }
 
     /// Returns the program for this chain. Our commands for ufw and firewalld only change `input` and `forward`.

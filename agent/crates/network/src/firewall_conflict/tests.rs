@@ -81,6 +81,37 @@ fn a_port_that_is_open_to_chosen_clients_is_not_blocked() {
 }
 
 #[test]
+fn a_forward_chain_that_drops_one_published_port_is_named() {
+    let bound = BoundPort {
+        host_ip: [0, 0, 0, 0].into(),
+        port: 8000,
+        target: 80,
+        protocol: Protocol::Tcp,
+        source_ranges: Default::default(),
+    };
+    for (policy, rules, is_named) in [
+        ("accept", "tcp dport 80 drop", true),
+        ("drop", "tcp dport 443 accept", true),
+        ("accept", "tcp dport 8000 drop", false),
+        ("accept", "ip saddr 192.0.2.1 tcp dport 80 drop", false),
+        (
+            "drop",
+            "oifname \"wh-*\" accept\niifname \"wh-*\" accept",
+            false,
+        ),
+        // The warning about forwarding covers this one.
+        ("drop", "", false),
+    ] {
+        let conflicts = of_chain("inet my", "base", "forward", policy, rules);
+        assert_eq!(
+            conflicts.published_port(&bound).is_some(),
+            is_named,
+            "{rules}"
+        );
+    }
+}
+
+#[test]
 fn a_firewall_that_closes_a_published_port_for_ipv6_is_named() {
     let ports = BTreeSet::from([(8080, Protocol::Tcp)]);
     let warning = |rules| of_chain("inet my", "base", "input", "drop", rules).proxied_ports(&ports);

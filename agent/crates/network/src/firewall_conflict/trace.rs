@@ -39,7 +39,7 @@ pub(super) enum Path {
     FromNode(u16),
     /// From any client to some published port.
     ToContainer,
-    /// From a chosen client to this published port, until it is routed. Administrators restrict
+    /// From a chosen client to this published port. Administrators restrict
     /// such ports on purpose, so a port counts as open if any client may reach it.
     ToPublished {
         port: u16,
@@ -57,9 +57,10 @@ impl Path {
             Self::ToHost(..) | Self::FromNode(_) => {
                 matches!(hook, Hook::Prerouting(_) | Hook::Input)
             }
-            Self::ToPublished { .. } => matches!(hook, Hook::Prerouting(_)),
             Self::ToContainer => hook == Hook::Forward,
-            Self::FromContainer => matches!(hook, Hook::Prerouting(_) | Hook::Forward),
+            Self::ToPublished { .. } | Self::FromContainer => {
+                matches!(hook, Hook::Prerouting(_) | Hook::Forward)
+            }
             Self::FromIngress => hook == Hook::Output,
         }
     }
@@ -75,6 +76,7 @@ impl Path {
                     Ordering::Greater => Some(target),
                 }
             }
+            (Self::ToPublished { target, .. }, Hook::Forward) => Some(target),
             _ => None,
         }
     }
@@ -210,9 +212,10 @@ impl Packet<'_> {
                 Some(is(&["new"]) || path == Path::ToContainer && is(&["dnat"]))
             }
             (Field::InputInterface, Path::FromContainer)
-            | (Field::OutputInterface, Path::ToContainer | Path::FromIngress) => {
-                Some(value.starts_with("wh-") || includes_interface(value, "wh-"))
-            }
+            | (
+                Field::OutputInterface,
+                Path::ToContainer | Path::ToPublished { .. } | Path::FromIngress,
+            ) => Some(value.starts_with("wh-") || includes_interface(value, "wh-")),
             (Field::InputInterface | Field::OutputInterface, _) => return self.has_uplink(value),
         };
         match holds {
