@@ -49,13 +49,17 @@ fn is_allowed(c: char) -> bool {
     c.is_ascii_alphanumeric() || "-._".contains(c)
 }
 
-/// Ignores case, as constraints and DNS do.
+/// Ignores case, as constraints and DNS do, and a final dot, as DNS does.
 fn is_taken(state: &State, node: &NodeId, name: &str) -> bool {
     let others = state.nodes.values().filter(|other| other.id != *node);
     others
         .flat_map(|other| [other.name(), other.id.as_str()])
         .chain([RESERVED])
-        .any(|taken| taken.eq_ignore_ascii_case(name))
+        .any(|taken| {
+            taken
+                .trim_end_matches('.')
+                .eq_ignore_ascii_case(name.trim_end_matches('.'))
+        })
 }
 
 #[cfg(test)]
@@ -76,6 +80,7 @@ mod tests {
             ("web.example.org", "web.example.org"),
             ("debian", "debian-3"),
             ("DEBIAN", "DEBIAN-3"),
+            ("debian.", "debian.-2"),
             ("--help debian *", "help-debian--"),
             ("müller", "m-ller"),
             ("self", "self-2"),
