@@ -8,6 +8,7 @@
 //! All processes share this machine's CPUs, and the proxies take turns. Clients and proxies use
 //! keep-alive connections. Both proxies write an access log. The benchmark prints medians of
 //! requests per second and of the proxy's CPU time for them, and how `POST` compares with `GET`.
+//! A ratio is the median of the ratios within each round, because the machine's speed drifts.
 //!
 //! Needs `wrk` and `openssl`; nginx comes from the examples' images. `RUNS=n` sets how often each
 //! is measured (5), `CLIENTS=n` the connections (32), `SECONDS=n` the length of a run (5).
@@ -129,7 +130,7 @@ fn main() {
                 results.push(measure(&host, target, *pid));
             }
         }
-        let [own_get, other_get, own_post, other_post] = results.map(median);
+        let [own_get, other_get, own_post, other_post] = &results;
         compare(name, ("GET", own_get), ("nginx", other_get));
         compare(name, ("POST", own_post), ("nginx", other_post));
         compare(name, ("POST", own_post), ("GET", own_get));
@@ -147,21 +148,23 @@ struct Measured {
 }
 
 /// Prints a figure of the ingress next to another one.
-fn compare(protocol: &str, (method, own): (&str, Measured), (name, other): (&str, Measured)) {
+fn compare(protocol: &str, (method, own): (&str, &[Measured]), (name, other): (&str, &[Measured])) {
+    let rounds = || own.iter().zip(other);
     println!(
         "{protocol:<9} {method:<4} {:>7.0} ({:.0} µs)   {name:<5} {:>7.0} ({:.0} µs)   ratio {:.2}, by processor time {:.2}",
-        own.rate,
-        own.cost,
-        other.rate,
-        other.cost,
-        own.rate / other.rate,
-        other.cost / own.cost,
+        median(own.iter().map(|run| run.rate)),
+        median(own.iter().map(|run| run.cost)),
+        median(other.iter().map(|run| run.rate)),
+        median(other.iter().map(|run| run.cost)),
+        median(rounds().map(|(own, other)| own.rate / other.rate)),
+        median(rounds().map(|(own, other)| other.cost / own.cost)),
     );
 }
 
-fn median(mut runs: Vec<Measured>) -> Measured {
-    runs.sort_by(|one, other| one.rate.total_cmp(&other.rate));
-    runs[runs.len() / 2]
+fn median(values: impl Iterator<Item = f64>) -> f64 {
+    let mut values = Vec::from_iter(values);
+    values.sort_by(f64::total_cmp);
+    values[values.len() / 2]
 }
 
 /// `target` is wrk's options for the request, and the URL without its path.
