@@ -16,13 +16,13 @@ mod crash_loop;
 use std::collections::BTreeSet;
 
 use wharfie_model::schedule::JobResult;
-use wharfie_model::service::{RestartCondition, Service};
+use wharfie_model::service::{RestartCondition, Service, ServiceMode};
 use wharfie_model::task::{DesiredState, Task, TaskState, WaitsFor};
 use wharfie_model::time::Timestamp;
 
 use crate::reconcile::gate::{self, Gate};
 use crate::reconcile::place::unschedulable::is_refusal;
-use crate::reconcile::{restart, slot};
+use crate::reconcile::{place, restart, slot};
 use crate::state::State;
 use crate::why;
 
@@ -52,6 +52,11 @@ impl Availability {
             serving: slots.intersection(&serving).count(),
             ..Self::default()
         };
+        if slots.is_empty() && has_no_node(state, service) {
+            found
+                .missing
+                .push("no node meets its placement constraints".to_owned());
+        }
         for number in slots {
             let task = || slot::current(state, service, number);
             if restarted.contains(&number)
@@ -89,6 +94,15 @@ impl OtherContainers {
             is_making_room: tasks.any(|it| is_stopping(it) && !state.is_status_stale(it)),
         }
     }
+}
+
+/// Returns whether a global service with clients declares no replica only because it suits no node.
+fn has_no_node(state: &State, service: &Service) -> bool {
+    let spec = &service.spec;
+    spec.mode == ServiceMode::Global
+        && !(spec.routes.is_empty() && spec.container.ports.is_empty())
+        && service.stopped_slots.is_empty()
+        && (state.nodes.values()).all(|node| place::violates_constraints(spec, node))
 }
 
 /// Returns why the next request would not wake a sleeping service.

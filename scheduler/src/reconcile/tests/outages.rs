@@ -286,6 +286,17 @@ fn a_closed_port_of_a_firewall_counts_once_a_domain_needs_it() {
 }
 
 #[test]
+fn a_global_service_with_clients_is_down_if_it_suits_no_node() {
+    for (port, expected) in [("port 80", "Service shop_web is down"), ("", "")] {
+        let file = format!("web v1 global {port} on node.labels.zone==a");
+        let mut fleet = deployed("n1 zone=a\nn2", &file);
+        fleet.node("n1", |node| node.labels.clear());
+        fleet.run(30);
+        assert_eq!(titles(&fleet), expected);
+    }
+}
+
+#[test]
 fn what_a_node_finds_on_its_host_is_an_alert_while_it_responds() {
     let check = |node: &str, change: &dyn Fn(&Fleet, &mut HostProblems), expected: &str| {
         let mut fleet = deployed("n1\nn2", "web v1 port 80 on node.hostname==n1");
