@@ -42,6 +42,7 @@ pub fn firing(state: &State, now: Timestamp, validity: ReadValidity) -> Vec<Aler
     alerts.extend(nodes().filter_map(|node| full_disk(node)));
     alerts.extend(nodes::unreachable(state));
     alerts.extend(nodes::failed_plugins(state));
+    alerts.extend(nodes::second_servers(state));
     alerts.extend(services::failing(state, now));
     let updates = updates::failed(state);
     alerts.extend(sources::failed(state, &updates));

@@ -48,6 +48,17 @@ fn a_database_keeps_its_files_to_itself_and_in_its_volume() {
     host.compose("app", &nested, "plan")
         .says(warning)
         .says("because the service puts");
+    let misspelled = FILE.replace("postgresql/data", "postgres/data");
+    host.compose("app", &misspelled, "up -d")
+        .succeeds()
+        .says(warning);
+    let elsewhere = FILE.replace("# SETTINGS", "environment: {PGDATA: /pg}\n    # SETTINGS");
+    host.compose("app", &elsewhere, "plan")
+        .says(&format!("{warning} in /pg,"));
+    let restoring = elsewhere.replace("# SETTINGS", "x-wharfie: {on_node_loss: restore}");
+    host.compose("app", &restoring, "up -d")
+        .fails_with(1)
+        .says("the database in /pg of service db cannot be restored");
     host.wharfie("-p app down -v").succeeds();
 
     host.compose("app", FILE, "up -d")
@@ -136,6 +147,39 @@ fn a_node_starts_no_second_server_under_another_name_or_path() {
     host.wharfie(&format!("container rm -f {}", all.replace('\n', " ")))
         .succeeds();
     host.wharfie("volume rm alias data other").succeeds();
+}
+
+/// Redis 7.0 does not lock its files.
+#[test]
+fn a_second_server_that_no_command_shows_is_reported() {
+    let host = Host::new();
+    host.import("redis", "cache:1", &[]);
+    let run = |name: &str, mount: &str, script: &str| {
+        let words = format!("container run -d --init --name {name} -v {mount} cache:1 sh -c");
+        let words = Vec::from_iter(words.split(' ').chain([script]));
+        host.wharfie_with(&words)
+    };
+    run("a-first", "data:/x", "redis-server --dir /x").succeeds();
+    (run("refused", "data:/y", "redis-server --dir /tmp/../y")).says("would both write");
+    let hidden = "cd /y && timeout 600 redis-server";
+    run("b-apart", "other:/y", hidden).succeeds();
+    run("c-reader", "data:/y:ro", hidden).succeeds();
+    run("d-second", "data:/y", hidden).succeeds();
+    let has_alert = |expected: bool| {
+        eventually("the alerts change", || {
+            let ran = host.wharfie("alert ls").succeeds();
+            let has_alert = ran.stdout.contains("Two servers write to one database");
+            let text = ran.to_string();
+            (has_alert == expected).then_some(ran).ok_or(text)
+        })
+    };
+    (has_alert(true).says("containers a-first and d-second")).never_says(", and one of");
+    host.wharfie("container rm -f d-second").succeeds();
+    has_alert(false);
+    let all = host.wharfie("container ls -aq").succeeds().stdout;
+    host.wharfie(&format!("container rm -f {}", all.replace('\n', " ")))
+        .succeeds();
+    host.wharfie("volume rm data other").succeeds();
 }
 
 /// The disks have 24 MiB, of which 2.4 MiB are reserved.

@@ -1,4 +1,5 @@
-//! Alerts for nodes that respond, but keep clients from containers, or containers from volumes.
+//! Alerts for nodes that respond, but keep clients from containers, or containers from volumes, or that have
+//! two servers on one database.
 //!
 //! Such a problem is one alert, however many services it affects.
 
@@ -32,6 +33,21 @@ pub(super) fn failed_plugins(state: &State) -> Vec<Alert> {
         alert(format!("plugin/{name}"), title, &errors.join("; "))
     };
     errors.into_iter().map(failed).collect()
+}
+
+pub(super) fn second_servers(state: &State) -> Vec<Alert> {
+    let ready = (state.nodes.values()).filter(|node| node.state() == NodeState::Ready);
+    let of_node = |node: &Node| {
+        let servers = node.health.host.second_servers.iter();
+        let pairs = Vec::from_iter(servers.map(|(name, other)| format!("{other} and {name}")));
+        let title = format!("Two servers write to one database on node {}", node.name());
+        let detail = format!(
+            "this corrupts it: stop one of the containers {}",
+            pairs.join(", and one of ")
+        );
+        (!pairs.is_empty()).then(|| alert(format!("database/{}", node.id), title, &detail))
+    };
+    ready.filter_map(|node| of_node(node)).collect()
 }
 
 fn obstacles(state: &State, node: &Node, conditions: &[NodeCondition]) -> Option<Alert> {

@@ -113,6 +113,7 @@ fn bounded(problems: &HostProblems) -> HostProblems {
     let short = |text: &String| text[..text.floor_char_boundary(MAX_MESSAGE_BYTES)].to_owned();
     let blocked = problems.blocked_ports.iter();
     let plugins = problems.failed_plugins.iter();
+    let servers = problems.second_servers.iter();
     HostProblems {
         disk: problems.disk.clone(),
         memory_below: problems.memory_below,
@@ -122,6 +123,7 @@ fn bounded(problems: &HostProblems) -> HostProblems {
         ingress: first(problems.ingress.iter().map(short)),
         failing_routes: first(problems.failing_routes.iter().map(short)),
         unreachable_tasks: first(problems.unreachable_tasks.clone().into_iter()),
+        second_servers: first(servers.map(|(name, other)| (short(name), short(other)))),
         failed_plugins: first(plugins.map(|(name, error)| (short(name), short(error)))),
     }
 }

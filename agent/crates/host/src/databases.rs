@@ -67,13 +67,18 @@ impl LinuxHost {
         pid: u32,
     ) -> Result<(), OpError> {
         let (task, id) = (&run.task, &run.task.container);
-        let directories = database::served(&task.spec, &image.entrypoint, &image.cmd, &image.env);
+        let directories = database::served(
+            &task.spec,
+            &image.entrypoint,
+            &image.cmd,
+            &image.env,
+            &image.working_dir,
+        );
         if directories.is_empty() {
             return Ok(());
         }
         let mounts = self.drivers.containers.spec(id)?.mounts;
-        let mut mounted =
-            (directories.iter()).filter_map(|it| Some((it, innermost(&mounts, Path::new(it))?)));
+        let mut mounted = (directories.iter()).filter_map(|it| Some((it, innermost(&mounts, it)?)));
         let Some((directory, mount)) = mounted.next() else {
             return Ok(());
         };
@@ -83,7 +88,8 @@ impl LinuxHost {
             return Ok(());
         };
         let depth = mount.destination.components().count();
-        let below = Path::new(directory).components().skip(depth);
+        let below = directory.components().skip(depth);
+        let directory = directory.display();
         let path = below.fold(source, |path, part| path.join(part));
         let locating = tasks::blocking(move || mount_table::locate(&path));
         let located = (timeout(LOCATE_TIMEOUT, locating).await)

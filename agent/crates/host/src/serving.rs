@@ -3,9 +3,11 @@
 //!
 //! No program sees a probe, because some count a connection without a request as an error, and MySQL
 //! then blocks the address. [`containers`] reads their sockets, and [`routes`] follows real requests.
+//! The same loop looks for [`second_servers`] on the files of a database.
 
 mod containers;
 mod routes;
+mod second_servers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,6 +32,7 @@ pub struct ServingProblems {
     pub ingress: Vec<String>,
     pub failing_routes: BTreeSet<String>,
     pub unreachable_tasks: BTreeMap<TaskId, TaskObstacle>,
+    pub second_servers: BTreeMap<String, String>,
 }
 
 /// Runs for the lifetime of the node.
@@ -64,6 +67,7 @@ pub async fn run(
             ingress,
             failing_routes: failures.lasting(),
             unreachable_tasks: readings.lasting(),
+            second_servers: second_servers::find(&host, &assignment).await,
         });
     }
 }

@@ -4,7 +4,9 @@
 //!
 //! Source: the images' own documentation on Docker Hub, as of 2026.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
+
+use wharfie_syntax::path::clean;
 
 use super::container::ContainerSpec;
 
@@ -77,9 +79,11 @@ const IDLE_OPTIONS: [&str; 13] = [
 
 /// How a container relates to a database.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Usage<'a> {
+pub struct Usage {
     /// The paths in the container at which the data may be.
-    pub directories: Vec<&'a str>,
+    pub directories: Vec<PathBuf>,
+    /// Whether an option or a variable names the directory, which is then the only one.
+    pub is_explicit: bool,
     /// Whether its command is known to start the server. Otherwise, it may be a client or a script.
     pub is_server: bool,
     /// As in [`Database::is_cache`].
@@ -99,7 +103,7 @@ pub fn of_image(image: &str) -> Option<&'static Database> {
 }
 
 /// Recognizes a database by the container's command, by its image, or by a mount at a data directory.
-pub fn usage(container: &ContainerSpec) -> Option<Usage<'_>> {
+pub fn usage(container: &ContainerSpec) -> Option<Usage> {
     let commands = commands(container);
     let by_command = commands.iter().find_map(|command| {
         let program = file_name(command.first()?);
@@ -126,26 +130,44 @@ pub fn usage(container: &ContainerSpec) -> Option<Usage<'_>> {
         ),
     };
     let variable = || container.environment.get("PGDATA")?.as_deref();
-    let own = directory_option(arguments)
-        .or_else(variable)
-        .filter(|it| it.starts_with('/'));
-    let directories = own.map_or_else(|| database.directories.to_vec(), |it| vec![it]);
+    let working_dir = Path::new(container.working_dir.as_deref().unwrap_or_default());
+    let absolute = |path: &str| {
+        let path = working_dir.join(path);
+        path.is_absolute().then(|| clean(&path))
+    };
+    let own = directory_option(arguments).or_else(variable);
+    let own = own.filter(|path| !path.contains('$')).and_then(absolute);
+    // Without an option, Redis keeps its files in the working directory.
+    let current = absolute(".").filter(|_| database.is_cache && !database.directories.is_empty());
+    let defaults = (current.into_iter()).chain(database.directories.iter().map(PathBuf::from));
     Some(Usage {
-        directories,
+        is_explicit: own.is_some(),
+        directories: own.map_or_else(|| defaults.collect(), |own| vec![own]),
         is_server,
         is_cache: database.is_cache,
     })
 }
 
-/// Returns the [`Usage::directories`] of a server, given the entrypoint, the command and the environment of its image.
+/// Returns whether a process with this name is a server that is known to change to its data directory.
+pub fn works_in_its_directory(process: &str) -> bool {
+    let redis = ["redis-server", "valkey-server", "keydb-server"];
+    matches!(process, "postgres" | "postmaster") || redis.contains(&process)
+}
+
+/// Returns the [`Usage::directories`] of a server, given the entrypoint, the command, the environment and the working
+/// directory of its image.
 /// Returns none for any other container.
 pub fn served(
     container: &ContainerSpec,
     entrypoint: &[String],
     cmd: &[String],
     env: &[String],
-) -> Vec<String> {
+    working_dir: &str,
+) -> Vec<PathBuf> {
     let mut merged = container.clone();
+    // An image's empty working directory is the root.
+    let of_image = || Path::new("/").join(working_dir).display().to_string();
+    merged.working_dir.get_or_insert_with(of_image);
     if let Some(directory) = env.iter().find_map(|it| it.strip_prefix("PGDATA=")) {
         (merged.environment.entry("PGDATA".into())).or_insert_with(|| Some(directory.into()));
     }
@@ -159,7 +181,7 @@ pub fn served(
     let found = commands.find_map(|command| {
         merged.command = command;
         let usage = usage(&merged).filter(|it| it.is_server)?;
-        Some(usage.directories.into_iter().map(Into::into).collect())
+        Some(usage.directories)
     });
     found.unwrap_or_default()
 }
@@ -218,8 +240,13 @@ fn unwrapped<'a, 'b>(mut words: &'a [&'b str]) -> &'a [&'b str] {
 
 fn directory_option<'a>(arguments: &[&'a str]) -> Option<&'a str> {
     let mut words = arguments.iter().flat_map(|it| it.splitn(2, '='));
-    words.find(|it| DIRECTORY_OPTIONS.contains(it))?;
-    words.next()
+    let attached = || {
+        arguments
+            .iter()
+            .find_map(|word| word.strip_prefix("-D/").and(word.get(2..)))
+    };
+    let option = words.find(|it| DIRECTORY_OPTIONS.contains(it));
+    option.and_then(|_| words.next()).or_else(attached)
 }
 
 fn file_name(path: &str) -> &str {
@@ -246,7 +273,7 @@ mod tests {
         };
         let found = usage(&container).map_or_else(String::new, |it| {
             let role = if it.is_server { "serves" } else { "sees" };
-            format!("{role} {}", it.directories[0])
+            format!("{role} {}", it.directories[0].display())
         });
         assert_eq!(found, expected);
     }
@@ -303,6 +330,9 @@ mod tests {
             ("/init.sh", "postgres", "", "/own"),
             ("/init.sh", "postgres", "-c fsync=on", "/own"),
             ("postgres", "", "-D /other", "/other"),
+            ("postgres", "", "-D/other", "/other"),
+            ("postgres", "", "-D ../other/.", "/other"),
+            ("postgres", "", "-D .", "/work"),
             ("/init.sh", "postgres", "psql", ""),
             ("/init.sh", "postgres", "--version", ""),
             ("", "nginx", "", ""),
@@ -313,8 +343,13 @@ mod tests {
                 ..ContainerSpec::default()
             };
             let env = words("PGDATA=/own");
-            let found = served(&container, &words(entrypoint), &words(cmd), &env);
-            assert_eq!(found.concat(), expected, "{entrypoint} {cmd} {command}");
+            let found = served(&container, &words(entrypoint), &words(cmd), &env, "/work");
+            let found = PathBuf::from_iter(found);
+            assert_eq!(
+                found.to_str().unwrap(),
+                expected,
+                "{entrypoint} {cmd} {command}"
+            );
         }
     }
 
@@ -322,5 +357,15 @@ mod tests {
     fn an_option_moves_the_data_directory() {
         check("redis:7", "redis-server,--dir,/one", "/x", "serves /one");
         check("mariadb", "--datadir=/two", "/x", "serves /two");
+    }
+
+    #[test]
+    fn redis_serves_its_working_directory() {
+        let container = ContainerSpec {
+            image: "redis:7".into(),
+            working_dir: Some("/srv".into()),
+            ..ContainerSpec::default()
+        };
+        assert_eq!(usage(&container).unwrap().directories[0], Path::new("/srv"));
     }
 }

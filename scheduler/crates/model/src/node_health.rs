@@ -80,6 +80,9 @@ pub struct HostProblems {
     /// The routes whose requests all fail although they have containers, such as `app.example.com/api`.
     pub failing_routes: BTreeSet<String>,
     pub unreachable_tasks: BTreeMap<TaskId, TaskObstacle>,
+    /// The containers whose database server works in the same directory as another container's, each with the other
+    /// container, by name.
+    pub second_servers: BTreeMap<String, String>,
     /// The last error of each enabled plugin that does not run, by name.
     pub failed_plugins: BTreeMap<String, String>,
 }

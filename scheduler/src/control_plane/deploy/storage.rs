@@ -255,6 +255,10 @@ fn other_local_data(spec: &ServiceSpec) -> Option<String> {
     let anonymous = mounts.find(|it| matches!(it.source, MountSource::Anonymous { .. }));
     (bind.map(|it| format!("bind mount {}", it.path)))
         .or_else(|| anonymous.map(|it| format!("the anonymous volume at {}", it.target)))
+        .or_else(|| {
+            let directory = image_volumes::unmounted_database(&spec.container)?;
+            Some(format!("the database in {}", directory.display()))
+        })
 }
 
 /// Applies the settings of the `used` volumes, and of the volumes that were made from such a template.

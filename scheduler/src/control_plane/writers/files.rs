@@ -76,7 +76,7 @@ pub(super) fn of(
     state: &State,
     service: &Service,
     container: &ContainerSpec,
-    directories: &[&str],
+    directories: &[PathBuf],
 ) -> Option<Files> {
     // Such a name is new for each container, and is not known yet.
     let is_new = |text: &str| text.contains(".Task.ID") || text.contains(".Task.Name");
@@ -84,8 +84,7 @@ pub(super) fn of(
     if sources.any(|it| matches!(it, MountSource::Volume { name: text, .. } | MountSource::Bind { path: text, .. } if is_new(text))) {
         return None;
     }
-    let mut mounted = directories.iter().filter_map(|it| {
-        let directory = Path::new(it);
+    let mut mounted = directories.iter().filter_map(|directory| {
         Some((
             directory,
             find_mount(state, service, container, directory, MAX_SHARING_DEPTH)?,

@@ -1,14 +1,16 @@
-//! The anonymous volumes that a container gets from its image's `VOLUME` instructions.
+//! The data that a container keeps outside its named volumes and bind mounts, and so outside their snapshots.
 //!
-//! A Compose file does not show them. One that lies below a mount takes that part of the data out of the mount, and
-//! out of its snapshots.
+//! It is in an anonymous volume, which a Compose file does not show if it comes from an image's `VOLUME`, or in the
+//! directory that a database server is told to use.
 
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
-use wharfie_model::container::{ContainerSpec, MountSource};
+use wharfie_model::container::{ContainerSpec, Mount, MountSource};
+use wharfie_model::database;
 use wharfie_model::service::ServiceSpec;
 use wharfie_model::stack::Stack;
 use wharfie_model::volume::VolumeSpec;
+use wharfie_syntax::path::clean;
 
 use crate::state::State;
 
@@ -33,41 +35,70 @@ pub fn are_relevant(stack: &Stack, spec: &ServiceSpec) -> bool {
         })
 }
 
-/// Returns a warning for each anonymous volume, the image's or the service's, that hides part of a mount with snapshots.
+/// Returns the directory that a database server is told to use, if it is in no volume or bind mount.
+pub(crate) fn unmounted_database(container: &ContainerSpec) -> Option<PathBuf> {
+    let usage = database::usage(container).filter(|usage| usage.is_server && usage.is_explicit)?;
+    let directory = usage.directories.into_iter().next()?;
+    let is_unmounted = match innermost(container, &directory) {
+        Some(mount) => matches!(mount.source, MountSource::Tmpfs { .. }),
+        None => container.volumes_from.is_empty(),
+    };
+    is_unmounted.then_some(directory)
+}
+
+/// Returns a warning for each place outside the snapshots in which a service with snapshots keeps data.
 pub(crate) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
     let container = &spec.container;
-    let warning = |(path, owner): (PathBuf, &str)| {
-        let outer = container
-            .mounts
-            .iter()
-            .filter(|it| path.starts_with(&it.target) && absolute(&it.target) != path);
-        let data = match &outer
-            .max_by_key(|it| it.target.len())
-            .filter(|it| !it.read_only)?
-            .source
-        {
-            MountSource::Volume { name, .. } => {
-                let volume = state.volumes.get(name).map(|it| &it.spec);
-                has_snapshots(volume.or(spec.volume_templates.get(name))?)
-                    .then(|| format!("volume {name}"))?
-            }
-            MountSource::Bind { path, .. } => {
-                spec.policy.bind_backups.get(path).map(|_| path.clone())?
-            }
-            MountSource::Anonymous { .. }
-            | MountSource::Image { .. }
-            | MountSource::Tmpfs { .. } => return None,
-        };
+    let saved = |mount: &Mount| match &mount.source {
+        _ if mount.read_only => None,
+        MountSource::Volume { name, .. } => {
+            let volume = state.volumes.get(name).map(|it| &it.spec);
+            has_snapshots(volume.or(spec.volume_templates.get(name))?)
+                .then(|| format!("volume {name}"))
+        }
+        MountSource::Bind { path, .. } => spec.policy.bind_backups.get(path).map(|_| path.clone()),
+        MountSource::Anonymous { .. } | MountSource::Image { .. } | MountSource::Tmpfs { .. } => {
+            None
+        }
+    };
+    let warning = |(path, cause): (PathBuf, &str)| {
+        let outer = path
+            .parent()
+            .and_then(|parent| innermost(container, parent));
+        let data = (outer.into_iter().chain(&container.mounts)).find_map(saved)?;
         Some(format!(
-            "the snapshots of {data} lack the data in {0}, because {owner} puts it in an anonymous volume: mount a volume at {0}, and copy the data there",
+            "the snapshots of {data} lack the data in {0}, because {cause}: mount a volume at {0}, and copy the data there",
             path.display()
         ))
     };
     let declared = (container.mounts.iter())
         .filter(|it| matches!(it.source, MountSource::Anonymous { .. }))
-        .map(|it| (absolute(&it.target), "the service"));
-    let of_image = unmounted(container).map(|path| (path, "the image's `VOLUME`"));
-    of_image.chain(declared).filter_map(warning).collect()
+        .map(|it| {
+            (
+                absolute(&it.target),
+                "the service puts it in an anonymous volume",
+            )
+        });
+    let of_image = unmounted(container)
+        .map(|path| (path, "the image's `VOLUME` puts it in an anonymous volume"));
+    let anonymous = Vec::from_iter(of_image.chain(declared));
+    let database = unmounted_database(container)
+        .filter(|directory| {
+            !anonymous
+                .iter()
+                .any(|(path, _)| directory.starts_with(path))
+        })
+        .map(|directory| (directory, "the database's directory is in no volume"));
+    anonymous
+        .into_iter()
+        .chain(database)
+        .filter_map(warning)
+        .collect()
+}
+
+fn innermost<'a>(container: &'a ContainerSpec, path: &Path) -> Option<&'a Mount> {
+    let outer = (container.mounts.iter()).filter(|mount| path.starts_with(&mount.target));
+    outer.max_by_key(|mount| mount.target.len())
 }
 
 /// Returns the [`warnings`] of all services, each after the service's name.
@@ -90,15 +121,5 @@ fn has_snapshots(volume: &VolumeSpec) -> bool {
 
 /// `VOLUME data` means `/data`, as in Docker.
 fn absolute(path: &str) -> PathBuf {
-    let mut clean = PathBuf::from("/");
-    for part in Path::new(path).components() {
-        match part {
-            Component::Normal(name) => clean.push(name),
-            Component::ParentDir => {
-                clean.pop();
-            }
-            Component::RootDir | Component::CurDir | Component::Prefix(_) => {}
-        }
-    }
-    clean
+    clean(&Path::new("/").join(path))
 }

@@ -135,7 +135,8 @@ fn data_in_a_volume_of_the_image_is_reported() {
     for (volumes, is_refused, warnings) in [
         ("/data/", false, 0),
         ("data/pg", true, 1),
-        ("/logs", true, 0),
+        // Nothing tells this from a mount at a misspelled path.
+        ("/logs", true, 1),
     ] {
         let mut fleet = with_repository("n1");
         let result = up(

@@ -318,6 +318,14 @@ fn what_a_node_finds_on_its_host_is_an_alert_while_it_responds() {
         it.failed_plugins.insert("s3".into(), "it exited".into());
     };
     check("n2", &plugin, "Plugin s3 has failed");
+    let servers = |_: &Fleet, problems: &mut HostProblems| {
+        problems.second_servers.insert("b".into(), "a".into());
+    };
+    check(
+        "n2",
+        &servers,
+        "Two servers write to one database on node n2",
+    );
     let closed = |fleet: &Fleet, it: &mut HostProblems| {
         let task = fleet.task("v1").id.clone();
         it.unreachable_tasks

@@ -73,6 +73,7 @@ pub async fn run(mut checks: HealthChecks) {
             ingress: serving.ingress,
             failing_routes: serving.failing_routes,
             unreachable_tasks: serving.unreachable_tasks,
+            second_servers: serving.second_servers,
             failed_plugins: checks.plugins.failures(),
             ..problems
         };

@@ -21,6 +21,7 @@ pub struct MountEntry {
     pub root: Location,
     /// Absolute, with all symbolic links resolved.
     pub mount_point: PathBuf,
+    pub is_read_only: bool,
     /// Whether mounts and unmounts under this mount propagate to its peers (mount_namespaces(7)).
     pub is_shared: bool,
     /// The type of the file system, such as `cgroup2`.
@@ -30,7 +31,7 @@ pub struct MountEntry {
 }
 
 /// A path within a file system. It is the same through every symbolic link and bind mount.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Location {
     /// `MAJOR:MINOR`.
     device: String,
@@ -62,6 +63,17 @@ pub fn locate(path: &std::path::Path) -> io::Result<Location> {
         Some(mount.root)
     });
     location.ok_or_else(|| io::Error::other("its mount is not in the mount table"))
+}
+
+/// Returns where a path without symbolic links leads according to a mount table, unless its mount is read-only. Unlike
+/// [`locate`], this never waits for a file system.
+pub fn locate_writable(table: Vec<MountEntry>, path: &std::path::Path) -> Option<Location> {
+    let outer = (table.into_iter()).filter(|mount| path.starts_with(&mount.mount_point));
+    // Of several mounts at one point, this is the last one, which hides the others.
+    let mut mount = outer.max_by_key(|mount| mount.mount_point.components().count())?;
+    let below = path.strip_prefix(&mount.mount_point).ok()?;
+    mount.root.path.push(below);
+    (!mount.is_read_only).then_some(mount.root)
 }
 
 /// Returns all mounts, in mount order.
@@ -96,13 +108,15 @@ pub fn parse(table: &[u8]) -> Vec<MountEntry> {
             path: path(fields.next()?),
         };
         let mount_point = path(fields.next()?);
-        let optional_fields = fields.by_ref().skip(1).take_while(|field| *field != b"-");
+        let is_read_only = fields.next()?.starts_with(b"ro");
+        let optional_fields = fields.by_ref().take_while(|field| *field != b"-");
         let peer_groups = optional_fields.filter(|field| field.starts_with(b"shared:"));
         let is_shared = peer_groups.count() > 0;
         Some(MountEntry {
             id,
             root,
             mount_point,
+            is_read_only,
             is_shared,
             file_system: text(fields.next()?),
             super_options: text(fields.nth(1)?),
@@ -153,6 +167,7 @@ broken
                 path: "/".into(),
             },
             mount_point: path.into(),
+            is_read_only: false,
             is_shared,
             file_system: file_system.to_owned(),
             super_options: "rw".to_owned(),
