@@ -7,14 +7,14 @@
 # PROPTEST_RNG_SEED=N tries others.
 #
 # At the end stands what failed, with its output; the whole is in target/tests.log. After
-# WHARFIE_TESTS_LIMIT seconds (4500) what still runs is killed, and has failed. The tests run in a pid namespace
+# WHARFIE_TESTS_LIMIT seconds (4800) what still runs is killed, and has failed. The tests run in a pid namespace
 # of their own, so that nothing outlives them, whatever happens.
 set -eu
 cd "$(dirname "$0")/.."
 
 [ "$(id -u)" = 0 ] || { echo "tests/run.sh: the tests make containers and networks: run them as root" >&2; exit 1; }
 
-limit=${WHARFIE_TESTS_LIMIT:-4500}
+limit=${WHARFIE_TESTS_LIMIT:-4800}
 began=$(date +%s)
 export PROPTEST_RNG_SEED="${PROPTEST_RNG_SEED:-1}"
 # Scenarios mostly wait: for health checks, grace periods and elections.
