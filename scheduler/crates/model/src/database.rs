@@ -136,7 +136,8 @@ pub fn usage(container: &ContainerSpec) -> Option<Usage> {
         path.is_absolute().then(|| clean(&path))
     };
     let own = directory_option(arguments).or_else(variable);
-    let own = own.filter(|path| !path.contains('$')).and_then(absolute);
+    // A path that begins with a shell variable may be absolute.
+    let own = own.filter(|path| !path.starts_with('$')).and_then(absolute);
     // Without an option, Redis keeps its files in the working directory.
     let current = absolute(".").filter(|_| database.is_cache && !database.directories.is_empty());
     let defaults = (current.into_iter()).chain(database.directories.iter().map(PathBuf::from));
@@ -333,6 +334,7 @@ mod tests {
             ("postgres", "", "-D/other", "/other"),
             ("postgres", "", "-D ../other/.", "/other"),
             ("postgres", "", "-D .", "/work"),
+            ("postgres", "", "-D /other/$NAME", "/other/$NAME"),
             ("/init.sh", "postgres", "psql", ""),
             ("/init.sh", "postgres", "--version", ""),
             ("", "nginx", "", ""),
