@@ -70,7 +70,7 @@ pub(crate) fn advance(world: &mut World) {
             Progress::Waiting { .. } if is_in_use(&state, volume) => continue,
             Progress::Waiting { .. } if copy.to.is_none() => (Progress::Aborted, CopyStep::Abort),
             Progress::Waiting { since } if transfer(world, volume, copy).is_some() => {
-                (Progress::Copied { since }, CopyStep::Finish)
+                (Progress::Copied { since }, CopyStep::Finish([].into()))
             }
             Progress::Waiting { .. } | Progress::Copied { .. } | Progress::Aborted => continue,
         };

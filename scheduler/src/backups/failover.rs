@@ -438,7 +438,7 @@ fn restore_at_once(draft: &mut Draft<'_>, names: &[String]) -> Result<(), Comman
     for name in names {
         if let Some(mut volume) = draft.state().volumes.get(name).cloned() {
             Arc::make_mut(&mut volume).copy = Some(copy.clone());
-            volume_copies::finish(draft, &volume);
+            volume_copies::finish(draft, &volume, None);
         }
     }
     Ok(())

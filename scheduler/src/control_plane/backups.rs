@@ -99,7 +99,7 @@ pub(super) fn record(
         let Some(mut volume) = volume.filter(|it| it.backup_status().series == *series) else {
             continue;
         };
-        if let (BackupEvent::Restored { note, .. }, Some(stack)) = (event, &volume.stack) {
+        if let (BackupEvent::Restored(note), Some(stack)) = (event, &volume.stack) {
             add_to_history(draft, stack, note);
         }
         let mut status = volume.backup_status();
@@ -131,10 +131,7 @@ fn apply(status: &mut BackupStatus, event: &BackupEvent, now: Timestamp) {
             BackupStep::Verify
         }
         BackupEvent::Pruned => BackupStep::Prune,
-        BackupEvent::Restored { snapshot, .. } => {
-            status.restored_from.clone_from(snapshot);
-            BackupStep::Restore
-        }
+        BackupEvent::Restored(_) => BackupStep::Restore,
         BackupEvent::Failed(step, error) => {
             status.errors.insert(*step, error.clone());
             return;

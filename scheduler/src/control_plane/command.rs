@@ -445,11 +445,8 @@ pub enum BackupEvent {
     /// This snapshot has passed a trial restore.
     Verified(SnapshotMark),
     Pruned,
-    Restored {
-        snapshot: Option<String>,
-        /// A sentence for the stack's history.
-        note: String,
-    },
+    /// A restore has finished, with a sentence for the stack's history.
+    Restored(String),
     Failed(BackupStep, String),
 }
 
@@ -467,8 +464,9 @@ pub enum CopyStep {
     /// Renews the lease. Must be repeated within
     /// [`COPY_LEASE`](crate::reconcile::volume_copies::COPY_LEASE), or the copy fails.
     Renew,
-    /// All data has reached the destination node, which holds the volume from now on.
-    Finish,
+    /// All data has reached the destination node, which holds the volume from now on. The map has the ID of the
+    /// snapshot for each volume that was restored from one of its own.
+    Finish(BTreeMap<String, String>),
     /// The volume stays where it was.
     Abort,
 }

@@ -58,7 +58,7 @@ pub(super) fn execute(
                     .for_each(|copy| renew(draft, &member, copy));
             }
         }
-        (CopyStep::Finish, Some(_)) => {
+        (CopyStep::Finish(mut snapshots), Some(_)) => {
             let members = volume_copies::members(draft.state(), id);
             for volume in &members {
                 check_unused(draft.state(), &volume.spec.name)?;
@@ -67,13 +67,14 @@ pub(super) fn execute(
             for member in members {
                 // Moving a container records its addresses in each of its volumes.
                 let current = draft.state().volumes.get(&member.spec.name).cloned();
-                volume_copies::finish(draft, &current.unwrap_or(member));
+                let snapshot = snapshots.remove(&member.spec.name);
+                volume_copies::finish(draft, &current.unwrap_or(member), snapshot);
             }
         }
         (CopyStep::Abort, Some(_)) => volume_copies::abort(draft, id),
         // The copy has already expired.
         (CopyStep::Abort, None) => {}
-        (CopyStep::Renew | CopyStep::Finish, None) => {
+        (CopyStep::Renew | CopyStep::Finish(_), None) => {
             let volume = name.to_owned();
             return Err(CommandError::CopyExpired { volume });
         }

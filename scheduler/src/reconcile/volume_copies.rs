@@ -364,7 +364,10 @@ fn abort_member(draft: &mut Draft<'_>, volume: &Volume) {
 }
 
 /// Ends a copy that is complete. From now on the volume is on its new node, and its containers follow.
-pub(crate) fn finish(draft: &mut Draft<'_>, volume: &Volume) {
+///
+/// The `snapshot` that a restore has used is recorded in the same step: a state that knew of the restore but not of
+/// its snapshot would consider all snapshots discarded.
+pub(crate) fn finish(draft: &mut Draft<'_>, volume: &Volume, snapshot: Option<String>) {
     let (state, name) = (draft.state(), volume.spec.name.clone());
     let following = destination(state, &name).map(|to| followers(state, &name, to));
     let mut volume = volume.clone();
@@ -372,9 +375,12 @@ pub(crate) fn finish(draft: &mut Draft<'_>, volume: &Volume) {
         volume.replaced_loss_at = Some(draft.now);
     }
     let target = volume.copy.take().and_then(|copy| copy.to);
+    if snapshot.is_some() {
+        volume.backups = Some(volume.backup_status());
+    }
     if let Some(backups) = volume.backups.as_mut().filter(|_| following.is_none()) {
         backups.restored_at = Some(draft.now);
-        backups.restored_from = None;
+        backups.restored_from = snapshot;
         backups.errors.remove(&BackupStep::Restore);
     }
     let Some(node) = target.filter(|node| volume.node.as_ref() != Some(node)) else {

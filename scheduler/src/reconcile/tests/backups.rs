@@ -267,7 +267,7 @@ fn a_restore_is_reported_until_the_former_data_is_removed() {
     // Without a former copy, time ends the report.
     let mut ids = IdGenerator::new([1; 32]);
     let mut draft = Draft::new(&fleet.state, &mut ids, fleet.now);
-    volume_copies::finish(&mut draft, volume(&fleet));
+    volume_copies::finish(&mut draft, volume(&fleet), None);
     fleet.change(|_| draft.into_changes());
     assert_eq!(urgent(&fleet), ["restore/shop_data"]);
     fleet.now = fleet.now.plus(HOUR * 24);

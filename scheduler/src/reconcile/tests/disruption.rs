@@ -232,7 +232,7 @@ fn act(fleet: &mut Fleet, action: Action, image: &str, settings: &str) {
             }
         }
         Action::FinishMoves => {
-            (1..4).for_each(|slot| drop(fleet.command(copy(slot, CopyStep::Finish))))
+            (1..4).for_each(|slot| drop(fleet.command(copy(slot, CopyStep::Finish([].into())))))
         }
         Action::Crash(slot) => crash(fleet, slot),
         Action::LoseNode(node) => fleet.down(node),

@@ -279,7 +279,7 @@ pub(super) async fn restore(
     let lease = CopyLease::begin(context, name, &[], Some(node.clone())).await?;
     let chunks = request.take_body().into_data_stream().boxed();
     let restored = match write_to(context, node, name, lease.watch(chunks)).await {
-        Ok(()) => lease.finish().await,
+        Ok(()) => lease.finish([].into()).await,
         Err(error) => {
             lease.abort().await;
             // A volume that was created for the data is removed in that case.

@@ -9,6 +9,7 @@
 //! the leader does after [`COPY_LEASE`]. A jump of the leader's clock can end the lease early, so a
 //! backup renews it once more after its last byte.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -183,8 +184,12 @@ impl CopyLease {
     }
 
     /// Ends a copy whose data is complete on its node, and waits until this manager's state reflects that.
-    pub(super) async fn finish(mut self) -> Result<(), EngineError> {
-        let finish = self.command(CopyStep::Finish);
+    /// See [`CopyStep::Finish`] for `snapshots`.
+    pub(super) async fn finish(
+        mut self,
+        snapshots: BTreeMap<String, String>,
+    ) -> Result<(), EngineError> {
+        let finish = self.command(CopyStep::Finish(snapshots));
         let revision = self.context.manager.command(finish).await?.revision;
         self.is_finished = true;
         wait_for_state(&self.context, |state| {

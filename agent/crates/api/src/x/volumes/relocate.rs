@@ -84,7 +84,7 @@ pub(in crate::x) async fn run(
             None => transfer_whole(context, &lease, name, to).await?,
         }
     }
-    lease.finish().await?;
+    lease.finish([].into()).await?;
     // A leader of an earlier release finishes only the first volume.
     if let Some((name, _)) = sources(&context.state(), others, to)?.pop_first() {
         return Err(EngineError::Conflict(format!(

@@ -2,6 +2,7 @@
 //!
 //! Both steps share one request, so the node deletes what it has fetched if the manager goes away.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
@@ -35,6 +36,8 @@ pub(super) struct Fetched {
     node: NodeId,
     node_name: String,
     volumes: Vec<String>,
+    /// The snapshot of each volume that gets its own data back from the repository.
+    snapshots: BTreeMap<String, String>,
     step_tx: mpsc::Sender<io::Result<Bytes>>,
     results: LineReader<StreamReader<Chunks, Bytes>>,
 }
@@ -59,10 +62,16 @@ impl Fetched {
             node: node.clone(),
             node_name: node_name(&state, node),
             volumes,
+            snapshots: BTreeMap::new(),
             step_tx,
             results: lines(results),
         };
         for (volume, source) in sources {
+            if let Source::Repository { snapshot, name, .. } = &source
+                && *name == volume
+            {
+                fetched.snapshots.insert(volume.clone(), snapshot.clone());
+            }
             fetched.step(RestoreStep::Fetch { volume, source }).await?;
         }
         Ok(fetched)
@@ -103,7 +112,7 @@ impl Fetched {
             self.step(RestoreStep::Install).await
         };
         let result = match installed.await {
-            Ok(()) => lease.finish().await,
+            Ok(()) => lease.finish(self.snapshots).await,
             Err(error) => {
                 lease.abort().await;
                 Err(error)

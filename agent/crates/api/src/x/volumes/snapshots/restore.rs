@@ -99,10 +99,7 @@ pub(in crate::x) async fn run(
     }
     for restored in &plan {
         let contents = backups::series(&state, std::slice::from_ref(&restored.volume));
-        let event = BackupEvent::Restored {
-            snapshot: restored.snapshot.clone().filter(|_| request.into.is_none()),
-            note: note(&state, restored),
-        };
+        let event = BackupEvent::Restored(note(&state, restored));
         context
             .command(Command::RecordBackup {
                 repository: repository.id.clone(),
