@@ -2,14 +2,10 @@
 //! image.
 
 use std::fs;
-use std::path::Path;
-
-use serde_json::Value;
-use wharfie_model::sha256::Sha256;
 
 use crate::container::leaves_only_the_default_network;
 use crate::registry::Registry;
-use crate::support::{Host, Ran, root};
+use crate::support::{Host, Ran};
 
 /// The step in `build` has a different result on each run. What the steps print does not appear in
 /// their titles.
@@ -205,95 +201,6 @@ fn source_date_epoch_gives_the_same_image_at_another_time() {
     assert_eq!(ids[0], ids[1]);
     let times = host.wharfie("container run --rm app:1 stat -c %Y /a /new /old");
     assert_eq!(times.stdout, "1000\n1000\n5\n");
-}
-
-/// Replaces a JSON blob of a cache in a directory, and its descriptor.
-fn change_blob(cache: &Path, descriptor: &mut Value, change: impl FnOnce(&mut Value)) {
-    let path = |descriptor: &Value| {
-        cache
-            .join("blobs")
-            .join(descriptor["digest"].as_str().unwrap().replace(':', "/"))
-    };
-    let mut blob: Value = serde_json::from_slice(&fs::read(path(descriptor)).unwrap()).unwrap();
-    change(&mut blob);
-    let text = blob.to_string();
-    let digest = Sha256::digest(&text)
-        .map(|byte| format!("{byte:02x}"))
-        .concat();
-    descriptor["digest"] = format!("sha256:{digest}").into();
-    descriptor["size"] = text.len().into();
-    fs::write(path(descriptor), text).unwrap();
-}
-
-/// `tests/peers/buildkit-cache.sh` tries the same with BuildKit itself, and checks the list of keys against it.
-#[test]
-fn steps_have_buildkit_cache_keys_and_are_found_by_them() {
-    let host = Host::new();
-    let (inputs, app, cache) = (
-        root().join("tests/scenarios"),
-        host.path("app"),
-        host.path("cache"),
-    );
-    let (script, shown) = (inputs.join("build/context.sh"), app.display());
-    (host.shell(&format!(
-        "umask 022; sh {} {shown} && rm {shown}/a.tar.gz",
-        script.display()
-    )))
-    .succeeds();
-    host.wharfie("image tag busybox:1.35 busybox").succeeds();
-    let file = format!(
-        "-f {}",
-        inputs.join("build_cache/buildkit.Dockerfile").display()
-    );
-    let to = format!(
-        "{file} --cache-to type=local,dest={},mode=max",
-        cache.display()
-    );
-    // BuildKit also needs the digest that the base image has in a registry.
-    build(&host, &to).succeeds();
-    let with_inputs = format!("grep -rl '\"inputs\"' {}", cache.display());
-    assert_eq!(host.shell(&with_inputs).stdout, "");
-    let _registry = Registry::serve(&host, "http://127.0.0.1:5000", "", "", "");
-    for command in ["tag busybox", "push", "pull"] {
-        (host.wharfie(&format!("image {command} 127.0.0.1:5000/busybox:1"))).succeeds();
-    }
-    fs::remove_dir_all(&cache).unwrap();
-    build(&host, &to).succeeds();
-    let first = id(&host);
-
-    let mut index: Value =
-        serde_json::from_slice(&fs::read(cache.join("index.json")).unwrap()).unwrap();
-    change_blob(&cache, &mut index["manifests"][0], |manifest| {
-        change_blob(&cache, &mut manifest["config"], |config| {
-            let text = config.to_string();
-            for key in include_str!("build_cache/buildkit.keys")
-                .lines()
-                .filter(|line| !line.starts_with('#'))
-            {
-                assert!(
-                    text.contains(&format!("sha256:{key}")),
-                    "no record has the key {key}"
-                );
-            }
-            // Remove the results from the records that have this node's own keys.
-            let records = config["records"].as_array_mut().unwrap().iter_mut();
-            for record in records.filter(|record| record.get("inputs").is_none()) {
-                record.as_object_mut().unwrap().remove("layers");
-            }
-        });
-    });
-    fs::write(cache.join("index.json"), index.to_string()).unwrap();
-    let from = format!("{file} --cache-from type=local,src={}", cache.display());
-    forget(&host);
-    build(&host, &from).succeeds();
-    assert_eq!(id(&host), first);
-    forget(&host);
-    fs::write(app.join("d/sub/s"), "changed").unwrap();
-    build(&host, &from).succeeds();
-    (host
-        .wharfie("container run --rm --network none app:1 cat /srv/all/d/sub/s /wild/s")
-        .succeeds())
-    .says("changedchanged");
 }
 
 #[test]

@@ -5,8 +5,7 @@
 //! the files are identical.
 //!
 //! Imported caches are searched before any stage has files. For that lookup, a second key covers
-//! how a stage's files were produced instead of their content. BuildKit's keys for the same steps
-//! are in [`buildkit_keys`](super::buildkit_keys).
+//! how a stage's files were produced instead of their content.
 
 use wharfie_dockerfile::plan::{CopyItem, CopyStep, MountKind, Operation};
 use wharfie_model::sha256::Sha256;

@@ -19,7 +19,6 @@
 //! | [`export`] | creates the image from the last step's files |
 //! | [`attestation`], [`sbom`] | attestations and SBOMs for an image |
 //! | [`slsa`], [`spdx`] | the formats of provenance and SBOMs |
-//! | [`buildkit_keys`] | the keys of the same steps in BuildKit's caches |
 //! | [`source`] | the files that a step reads |
 //! | [`source_digest`] | identifies the files that a step reads, and detects concurrent changes to them |
 //! | [`reporter`] | reports progress, merged across platforms |
@@ -92,7 +91,6 @@ use self::solved::Solved;
 use self::used_layers::UsedLayers;
 
 mod attestation;
-mod buildkit_keys;
 mod cache_mount;
 mod chmod;
 mod confinement;
@@ -168,8 +166,6 @@ pub struct Builder {
     puller: Arc<Puller>,
     sandboxes: Arc<Sandboxes>,
     digests: Arc<FileDigests>,
-    /// A separate digest cache for BuildKit's checksums.
-    buildkit_digests: Arc<FileDigests>,
     running_steps: RunningSteps,
 }
 
@@ -180,7 +176,6 @@ impl Builder {
             puller,
             sandboxes,
             digests: Arc::default(),
-            buildkit_digests: Arc::default(),
             running_steps: RunningSteps::default(),
         }
     }
@@ -489,9 +484,6 @@ impl Builder {
         let diff_ids = &image.config.diff_ids;
         layers.add(&self.images, diff_ids);
         let digest = image.digests.iter().find_map(Reference::digest);
-        layers
-            .manifests
-            .extend(digest.map(|digest| (id.clone(), *digest)));
         let digest = digest.copied().unwrap_or(image.id);
         layers.references.insert(wanted.reference.clone(), digest);
         layers.bases.insert(id.clone(), diff_ids.clone());

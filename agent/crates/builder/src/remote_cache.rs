@@ -10,7 +10,7 @@ use wharfie_api_types::x::build::BuildEvent;
 use wharfie_build_input::BuildRequest;
 use wharfie_build_input::cache_option::CacheStore;
 use wharfie_image::{
-    CacheForm, CachePlace, CachedStep, Digest, Images, ImportedCache, Records, Reference,
+    CacheForm, CachePlace, CachedStep, CachedSteps, Digest, Images, ImportedCache, Reference,
 };
 use wharfie_sys::error_chain::ErrorChain;
 
@@ -46,10 +46,6 @@ impl Imports {
 
     pub(super) fn steps(&self) -> impl Iterator<Item = (&String, &CachedStep)> {
         self.intact().flat_map(|(_, cache)| &cache.steps)
-    }
-
-    pub(super) fn records(&self) -> impl Iterator<Item = &Records> {
-        self.intact().map(|(_, cache)| &cache.records)
     }
 
     pub(super) fn step(&self, key: &str) -> Option<CachedStep> {
@@ -157,13 +153,14 @@ impl Builder {
                 continue;
             };
             let place = place(store, request)?;
-            let mut records = Records::default();
+            let mut steps = CachedSteps::new();
             for solved in solved {
-                let mut exported = solved.exported.clone();
-                if !target.has_all_steps {
-                    exported.keep_results_in(&solved.diff_ids);
+                let is_in_image = |layer| solved.diff_ids.contains(layer);
+                for (key, step) in &solved.exported {
+                    if target.has_all_steps || step.diff_ids.iter().all(is_in_image) {
+                        steps.insert(key.clone(), step.clone());
+                    }
                 }
-                records.append(exported);
             }
             let title = format!("exporting cache to {store}");
             let progress = Progress::begin(events, FIRST_EXPORT + number, title);
@@ -178,7 +175,7 @@ impl Builder {
             };
             let exported = self
                 .images
-                .export_cache(&place, form, &records, &imports.caches);
+                .export_cache(&place, form, &steps, &imports.caches);
             let exported = exported.await;
             if let Err(error) = exported {
                 warn(events, &format!("cannot write the cache {store}"), &error);

@@ -92,15 +92,6 @@ impl Selection {
         }
     }
 
-    /// Selects everything that a path with wildcards matches.
-    pub(super) fn of_path(path: &str) -> Self {
-        Self {
-            path: path.to_owned(),
-            is_required: !has_wildcards(path),
-            ..Self::default()
-        }
-    }
-
     /// # Errors
     ///
     /// `ENOENT` if a path without wildcards does not exist; `ENOLINK` if a wildcard matches a link that leads nowhere.

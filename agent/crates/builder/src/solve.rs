@@ -17,7 +17,7 @@ mod known;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
@@ -31,10 +31,9 @@ use wharfie_build_input::BuildRequest;
 use wharfie_dockerfile::ignore::Patterns;
 use wharfie_dockerfile::plan::{Operation, Plan, Step, StepId, Use};
 use wharfie_dockerfile::{Dockerfile, excerpt};
-use wharfie_image::{CachedStep, CachedSteps, Digest, Durability, Records};
+use wharfie_image::{CachedStep, CachedSteps, Digest, Durability};
 
 use self::known::KnownResult;
-use super::buildkit_keys::BuildKitKeys;
 use super::error::{ContextError, RunError};
 use super::key::{Keys, is_independent};
 use super::lookup::Origin;
@@ -84,10 +83,6 @@ pub(super) struct Solver<'a> {
     /// The contents of an exported cache: the same results under all their keys, plus steps from
     /// imported caches.
     exported: Mutex<CachedSteps>,
-    /// Set if a cache is imported or exported.
-    buildkit_keys: OnceLock<BuildKitKeys>,
-    /// Each step's result, which an exported cache stores under BuildKit's keys.
-    results: Mutex<HashMap<StepId, CachedStep>>,
     /// The times at which steps ran, perhaps in an earlier build.
     created: Mutex<BTreeMap<StepId, String>>,
 }
@@ -148,8 +143,6 @@ impl<'a> Solver<'a> {
             events: &build.events,
             finished: Mutex::default(),
             exported: Mutex::default(),
-            buildkit_keys: OnceLock::new(),
-            results: Mutex::default(),
             created: Mutex::default(),
         }
     }
@@ -157,7 +150,6 @@ impl<'a> Solver<'a> {
     /// Runs the plan and returns the result's layers, bottom layer first.
     pub(super) async fn solve(&self) -> Result<Vec<Digest>, BuildError> {
         let graph = &self.plan.graph;
-        let versions = self.context_versions().await;
         let known = self.known_results().await;
         let selected = self.select(&known);
         let mut done: HashMap<StepId, Files> = HashMap::new();
@@ -180,9 +172,6 @@ impl<'a> Solver<'a> {
                 }
                 None => break,
             }
-        }
-        if self.context_versions().await != versions {
-            self.results.lock().clear();
         }
         match self.plan.result.and_then(|result| done.remove(&result)) {
             Some(Files {
@@ -237,7 +226,7 @@ impl<'a> Solver<'a> {
     }
 
     /// Returns the steps for an exported cache.
-    pub(super) fn exported(&self) -> Records {
+    pub(super) fn exported(&self) -> CachedSteps {
         let mut exported = self.exported.lock().clone();
         let results: BTreeSet<Vec<Digest>> = exported
             .values()
@@ -247,11 +236,7 @@ impl<'a> Solver<'a> {
         let imported = self.imports.steps();
         let same = imported.filter(|(_, step)| results.contains(&step.diff_ids));
         exported.extend(same.map(|(key, step)| (key.clone(), step.clone())));
-        let mut records = Records::of_steps(&exported);
-        if let Some(keys) = self.buildkit_keys.get() {
-            records.append(keys.with_results(&self.results.lock()));
-        }
-        records
+        exported
     }
 
     /// Returns the time at which each step ran (RFC 3339).
@@ -264,7 +249,7 @@ impl<'a> Solver<'a> {
         self.layers.add(&self.builder.images, &result.diff_ids);
         self.created.lock().insert(id, result.created.clone());
         for key in std::iter::once(&keys.content).chain(&keys.definition) {
-            self.export(id, key, &result);
+            self.export(key, &result);
         }
         self.finished_steps().insert(keys.content.clone(), result);
     }
@@ -273,9 +258,8 @@ impl<'a> Solver<'a> {
         !self.request.cache_to.is_empty() || self.request.has_inline_cache()
     }
 
-    fn export(&self, id: StepId, key: &str, result: &CachedStep) {
+    fn export(&self, key: &str, result: &CachedStep) {
         if self.exports_cache() {
-            self.results.lock().insert(id, result.clone());
             let own = key.rsplit('+').next().unwrap_or(key);
             self.exported.lock().insert(own.to_owned(), result.clone());
         }

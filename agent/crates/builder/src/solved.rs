@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use wharfie_dockerfile::plan::StepId;
-use wharfie_image::{Digest, Records};
+use wharfie_image::{CachedSteps, Digest};
 
 /// The outcome of a build's steps.
 pub(super) struct Solved {
@@ -13,5 +13,5 @@ pub(super) struct Solved {
     /// The time at which each step ran (RFC 3339).
     pub(super) created: BTreeMap<StepId, String>,
     /// The steps for an exported cache.
-    pub(super) exported: Records,
+    pub(super) exported: CachedSteps,
 }

@@ -13,8 +13,6 @@ pub(super) struct UsedLayers {
     /// Registry digests of the base images, keyed by name. Images without one are represented by
     /// their ID.
     pub(super) references: BTreeMap<String, Digest>,
-    /// The same digests keyed by image ID, excluding images without a registry digest.
-    pub(super) manifests: BTreeMap<String, Digest>,
     records: Mutex<LayerRecords>,
 }
 

@@ -11,12 +11,10 @@
 //! | module | what it does | pure |
 //! |---|---|---|
 //! | [`format`](mod@format) | BuildKit's cache format | yes |
-//! | [`records`] | BuildKit's keys, and looking up a step by key | yes |
 //! | [`directory`] | blobs and manifests in a directory | |
 
 mod directory;
 mod format;
-mod records;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -28,8 +26,6 @@ use serde::Deserialize;
 use thiserror::Error;
 use wharfie_model::sorted_json;
 use wharfie_sys::tasks::blocking;
-
-pub use self::records::{Link, Records};
 
 use self::directory::CacheDirectory;
 use self::format::{CACHE_CONFIG, CacheConfig, CacheRecord, inline_records};
@@ -74,7 +70,6 @@ pub enum CacheForm {
 
 /// A cache whose layers can be fetched.
 pub struct ImportedCache {
-    pub records: Records,
     /// The results that may be stored under one of this node's keys.
     pub steps: CachedSteps,
     /// The blob of each layer.
@@ -189,7 +184,7 @@ impl Images {
             .iter()
             .chain(&manifest.manifests)
             .find(is_config);
-        let (records, blobs) = match config {
+        let (steps, blobs) = match config {
             Some(config) => {
                 let config: CacheConfig = parse("config", &source.small_blob(&config.blob).await?)?;
                 let layers = manifest.layers.iter().chain(&manifest.manifests);
@@ -199,13 +194,12 @@ impl Images {
                 };
                 let blobs: BTreeMap<Digest, Descriptor> = layers.filter_map(layer).collect();
                 let diff_ids = blobs.iter().map(|(layer, blob)| (blob.digest, *layer));
-                (config.records(&diff_ids.collect())?, blobs)
+                (config.steps(&diff_ids.collect())?, blobs)
             }
             None => inline_caches(&source, manifest).await?,
         };
         Ok(ImportedCache {
-            steps: records.steps(),
-            records,
+            steps,
             blobs,
             source,
         })
@@ -218,10 +212,9 @@ impl Images {
         let blobs = &image.config.diff_ids;
         let config = inline_config(&config, blobs).ok()??;
         let same = blobs.iter().map(|layer| (*layer, *layer)).collect();
-        let records = config.records(&same).ok()?;
+        let steps = config.steps(&same).ok()?;
         Some(ImportedCache {
-            steps: records.steps(),
-            records,
+            steps,
             blobs: BTreeMap::new(),
             source: CacheSource::Local,
         })
@@ -283,16 +276,16 @@ impl Images {
         .await
     }
 
-    /// Writes a cache with these records. Layers that only an imported cache has are copied from there.
+    /// Writes a cache with these steps. Layers that only an imported cache has are copied from there.
     pub async fn export_cache(
         &self,
         place: &CachePlace,
         form: CacheForm,
-        records: &Records,
+        steps: &CachedSteps,
         imported: &[ImportedCache],
     ) -> Result<(), CacheError> {
-        let layers: BTreeSet<Digest> = (records.0.iter())
-            .filter_map(|record| record.result.as_ref())
+        let layers: BTreeSet<Digest> = steps
+            .values()
             .flat_map(|step| step.diff_ids.iter().copied())
             .collect();
         let mut blobs = BTreeMap::new();
@@ -304,7 +297,7 @@ impl Images {
             );
         }
         let digests = blobs.iter().map(|(layer, blob)| (*layer, blob.digest));
-        let config = CacheConfig::new(records, &digests.collect());
+        let config = CacheConfig::new(steps, &digests.collect());
         let config = sorted_json::to_vec(&config);
         let config_blob = Descriptor {
             media_type: CACHE_CONFIG.to_owned(),
@@ -398,8 +391,8 @@ impl Images {
 
     /// Returns the value of a config's `moby.buildkit.cache.v0`: the steps that its image consists
     /// of.
-    pub fn inline_cache(records: &Records, image: &[Digest]) -> String {
-        let records = serde_json::to_vec(&inline_records(records, image));
+    pub fn inline_cache(steps: &CachedSteps, image: &[Digest]) -> String {
+        let records = serde_json::to_vec(&inline_records(steps, image));
         STANDARD.encode(records.unwrap_or_default())
     }
 }
@@ -410,18 +403,18 @@ impl ImportedCache {
     }
 }
 
-/// Returns the records and blobs of all images that a manifest or index references.
+/// Returns the steps and blobs of all images that a manifest or index references.
 async fn inline_caches(
     source: &CacheSource,
     manifest: Wire,
-) -> Result<(Records, BTreeMap<Digest, Descriptor>), CacheError> {
+) -> Result<(CachedSteps, BTreeMap<Digest, Descriptor>), CacheError> {
     let mut images = Vec::new();
     for entry in manifest.manifests.iter().take(MAX_IMAGES) {
         let body = source.manifest(&entry.blob.digest.to_string()).await?;
         images.push(parse::<Wire>("manifest", &body)?);
     }
     images.push(manifest);
-    let (mut records, mut blobs) = (Records::default(), BTreeMap::new());
+    let (mut steps, mut blobs) = (CachedSteps::new(), BTreeMap::new());
     let mut has_cache = false;
     for image in images {
         // Attestations have a config of another kind.
@@ -441,13 +434,13 @@ async fn inline_caches(
             .iter()
             .copied()
             .zip(config.rootfs.diff_ids.iter().copied());
-        records.append(cache.records(&diff_ids.collect())?);
+        steps.extend(cache.steps(&diff_ids.collect())?);
         let of_layers = image.layers.into_iter().map(|layer| layer.blob);
         blobs.extend(config.rootfs.diff_ids.into_iter().zip(of_layers));
         has_cache = true;
     }
     has_cache
-        .then_some((records, blobs))
+        .then_some((steps, blobs))
         .ok_or(CacheError::NoCache)
 }
 

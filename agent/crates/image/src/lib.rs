@@ -155,7 +155,7 @@ pub use removal::{ContainerUse, Prune, Pruned, Removal, Removed};
 #[cfg(target_os = "linux")]
 pub use self::{
     archive::SaveOptions,
-    build_cache::{CacheForm, CachePlace, ImportedCache, Link, Records},
+    build_cache::{CacheForm, CachePlace, ImportedCache},
     built::{CachedStep, CachedSteps},
     dedup::{ComparedLayers, LayerGuard},
     index::Attestation,

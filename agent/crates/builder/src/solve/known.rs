@@ -10,11 +10,9 @@ use wharfie_image::CachedStep;
 
 use super::execute::stacked;
 use super::{Files, Inputs, Solver, is_independent, unread};
-use crate::buildkit_keys::{BuildKitKeys, Sources};
+use crate::BuildError;
 use crate::key::{Keys, reads};
 use crate::lookup::{self, Known, Origin};
-use crate::source_digest::SourceVersion;
-use crate::{BuildError, source_date_epoch};
 
 /// A result that was found before anything ran, and its key.
 #[derive(Clone, Debug)]
@@ -46,19 +44,8 @@ impl Solver<'_> {
     /// Looks for the results of all steps in this node's cache and the imported ones, by their definition.
     pub(super) async fn known_results(&self) -> HashMap<StepId, KnownResult> {
         let mut known = HashMap::new();
-        if !self.imports.is_empty() || self.exports_cache() {
-            let _ = self.buildkit_keys.set(self.read_buildkit_keys().await);
-        }
         if self.imports.is_empty() {
             return known;
-        }
-        let mut of_buildkit = HashMap::new();
-        if let Some(keys) = self.buildkit_keys.get() {
-            of_buildkit.extend(
-                self.imports
-                    .records()
-                    .flat_map(|cache| keys.results_in(cache)),
-            );
         }
         let graph = &self.plan.graph;
         let mut definitions: HashMap<StepId, String> = HashMap::new();
@@ -68,54 +55,15 @@ impl Solver<'_> {
                 continue;
             };
             if !matches!(graph[id].operation, Operation::Image { .. })
-                && let Some(step) = self.find(&key).or_else(|| of_buildkit.remove(&id))
+                && let Some(step) = self.find(&key)
             {
-                self.export(id, &key, &step);
+                self.export(&key, &step);
                 let key = key.clone();
                 known.insert(id, KnownResult { key, step });
             }
             definitions.insert(id, key);
         }
         known
-    }
-
-    /// Returns the versions of everything that steps read from contexts, if a cache is exported.
-    /// BuildKit's keys are computed at the start, so they are valid only if none of these files
-    /// change before the end.
-    pub(super) async fn context_versions(&self) -> Vec<Option<SourceVersion>> {
-        let (graph, mut versions) = (&self.plan.graph, Vec::new());
-        if !self.exports_cache() {
-            return versions;
-        }
-        for edge in graph.raw_edges() {
-            let (source, step) = (&graph[edge.source()], &graph[edge.target()]);
-            if let Operation::Context { name } = &source.operation
-                && let Ok(files) = self.context(name.as_deref())
-            {
-                for read in reads(&step.operation) {
-                    if edge.weight == Use::Source(read.source) {
-                        versions.push(files.version(read, None).await);
-                    }
-                }
-            }
-        }
-        versions
-    }
-
-    /// Computes BuildKit's keys. No step gets one if the request affects steps in a way that these
-    /// keys do not cover.
-    async fn read_buildkit_keys(&self) -> BuildKitKeys {
-        let request = self.request;
-        if !request.run_settings().is_empty() || !matches!(source_date_epoch::of(request), Ok(None))
-        {
-            return BuildKitKeys::default();
-        }
-        let sources = Sources {
-            bases: self.layers,
-            context: &|name| self.context(name).ok(),
-            digests: &self.builder.buildkit_digests,
-        };
-        BuildKitKeys::of(&self.plan.graph, &sources).await
     }
 
     /// Computes the key of a step's files from the keys of its inputs. Returns `None` if any of

@@ -4,19 +4,18 @@
 //! records: key of a step ─► its top layer ─parent─► … ─► the bottom layer
 //! ```
 //!
-//! A cache from this node has two records per step. One has the step's whole key as its digest and
-//! no inputs; BuildKit reads it as a step that no build has. The other has BuildKit's key
-//! ([`records`](super::records)).
+//! Registries and buildx accept this format, but the keys are our own: a record has the step's whole key as its
+//! digest, and no inputs. BuildKit and wharfie therefore find none of their steps in each other's caches.
 //!
 //! Does no I/O. Source: moby/buildkit, `cache/remotecache/v1/types`.
 
 use std::collections::BTreeMap;
 
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::super::{CachedStep, CachedSteps, Digest};
-use super::records::{Link, Record, Records};
 
 /// The media type of a [`CacheConfig`].
 pub(super) const CACHE_CONFIG: &str = "application/vnd.buildkit.cacheconfig.v0";
@@ -47,9 +46,9 @@ pub(super) struct CacheRecord {
     chains: Vec<ChainedResult>,
     #[serde(default)]
     digest: String,
-    /// Go writes `null` for an input without links.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    inputs: Vec<Option<Vec<Link>>>,
+    /// Only BuildKit's records have inputs, without which their digests identify no step.
+    #[serde(default, skip_serializing)]
+    inputs: Vec<IgnoredAny>,
 }
 
 /// A layer together with all layers below it.
@@ -78,9 +77,9 @@ pub enum FormatError {
 }
 
 impl CacheConfig {
-    /// Builds a config from records. `blobs` maps each layer to its blob; results with any other
+    /// Builds a config from steps. `blobs` maps each layer to its blob; results with any other
     /// layer are omitted.
-    pub(super) fn new(records: &Records, blobs: &BTreeMap<Digest, Digest>) -> Self {
+    pub(super) fn new(steps: &CachedSteps, blobs: &BTreeMap<Digest, Digest>) -> Self {
         let mut layers = Vec::new();
         let mut known: BTreeMap<(Digest, i64), i64> = BTreeMap::new();
         let mut describe = |step: &CachedStep| {
@@ -98,10 +97,13 @@ impl CacheConfig {
                 created_at: created_at(step),
             })
         };
-        let records = (records.0.iter())
-            .map(|record| CacheRecord {
-                layers: Vec::from_iter(record.result.as_ref().and_then(&mut describe)),
-                ..CacheRecord::without_result(record)
+        let records = steps
+            .iter()
+            .filter_map(|(key, step)| {
+                Some(CacheRecord {
+                    layers: vec![describe(step)?],
+                    ..CacheRecord::without_result(key)
+                })
             })
             .collect();
         Self { layers, records }
@@ -120,26 +122,22 @@ impl CacheConfig {
         }
     }
 
-    /// Extracts the records. `diff_ids` maps each blob to its layer; results with any other blob
+    /// Extracts the steps. `diff_ids` maps each blob to its layer; results with any other blob
     /// are omitted.
-    pub(super) fn records(
+    pub(super) fn steps(
         &self,
         diff_ids: &BTreeMap<Digest, Digest>,
-    ) -> Result<Records, FormatError> {
-        let read = |record: &CacheRecord| {
-            Ok(Record {
-                digest: record.digest.clone(),
-                inputs: (record.inputs.iter())
-                    .map(|links| links.clone().unwrap_or_default())
-                    .collect(),
-                result: self.result(record, diff_ids)?,
-            })
-        };
-        self.records
-            .iter()
-            .map(read)
-            .collect::<Result<_, _>>()
-            .map(Records)
+    ) -> Result<CachedSteps, FormatError> {
+        let mut steps = CachedSteps::new();
+        for record in &self.records {
+            if record.inputs.is_empty()
+                && let Some(key) = record.digest.strip_prefix("sha256:")
+                && let Some(step) = self.result(record, diff_ids)?
+            {
+                steps.insert(key.to_owned(), step);
+            }
+        }
+        Ok(steps)
     }
 
     fn result(
@@ -188,79 +186,32 @@ impl CacheConfig {
 }
 
 impl CacheRecord {
-    fn without_result(record: &Record) -> Self {
+    fn without_result(key: &str) -> Self {
         Self {
             layers: Vec::new(),
             chains: Vec::new(),
-            digest: record.digest.clone(),
-            inputs: record.inputs.iter().cloned().map(Some).collect(),
-        }
-    }
-}
-
-impl Records {
-    /// Returns the records for steps with this node's keys.
-    pub fn of_steps(steps: &CachedSteps) -> Self {
-        let record = |(key, step): (&String, &CachedStep)| Record {
             digest: format!("sha256:{key}"),
             inputs: Vec::new(),
-            result: Some(step.clone()),
-        };
-        Self(steps.iter().map(record).collect())
-    }
-
-    /// Returns the results that may be stored under one of this node's keys.
-    pub(super) fn steps(&self) -> CachedSteps {
-        let without_inputs = self.0.iter().filter(|record| record.inputs.is_empty());
-        let step = |record: &Record| {
-            Some((
-                record.digest.strip_prefix("sha256:")?.to_owned(),
-                record.result.clone()?,
-            ))
-        };
-        without_inputs.filter_map(step).collect()
-    }
-
-    /// Returns whether this result is also stored under a wharfie key, which means that wharfie
-    /// exported it.
-    pub fn has_own_key(&self, result: &CachedStep) -> bool {
-        let mut without_inputs = self.0.iter().filter(|record| record.inputs.is_empty());
-        without_inputs.any(|record| record.result.as_ref() == Some(result))
-    }
-
-    /// Drops the results that have a layer outside the image. Their records are kept because other
-    /// records link to them.
-    pub fn keep_results_in(&mut self, image: &[Digest]) {
-        for record in &mut self.0 {
-            record
-                .result
-                .take_if(|step| !step.diff_ids.iter().all(|layer| image.contains(layer)));
         }
     }
 }
 
 /// Returns the records whose results consist of an image's layers, to be stored in its config.
-pub(super) fn inline_records(records: &Records, image: &[Digest]) -> Vec<CacheRecord> {
+pub(super) fn inline_records(steps: &CachedSteps, image: &[Digest]) -> Vec<CacheRecord> {
     let position = |layer: &Digest| image.iter().position(|known| known == layer).map(index);
-    let describe = |record: &Record| {
-        let mut described = CacheRecord::without_result(record);
-        let Some(step) = record
-            .result
-            .as_ref()
-            .filter(|step| !step.diff_ids.is_empty())
-        else {
-            return described;
-        };
+    let describe = |(key, step): (&String, &CachedStep)| {
+        let mut record = CacheRecord::without_result(key);
         let created_at = created_at(step);
         if image.starts_with(&step.diff_ids) {
-            let layer = index(step.diff_ids.len() - 1);
-            described.layers.push(CacheResult { layer, created_at });
-        } else if let Some(layers) = step.diff_ids.iter().map(position).collect() {
-            described.chains.push(ChainedResult { layers, created_at });
+            let layer = index(step.diff_ids.len().checked_sub(1)?);
+            record.layers.push(CacheResult { layer, created_at });
+        } else {
+            let layers = step.diff_ids.iter().map(position).collect::<Option<_>>()?;
+            record.chains.push(ChainedResult { layers, created_at });
         }
-        described
+        Some(record)
     };
-    records.0.iter().map(describe).collect()
+    steps.iter().filter_map(describe).collect()
 }
 
 fn index(number: usize) -> i64 {
@@ -311,35 +262,33 @@ mod tests {
             .chars()
             .map(|l| (digest(l), digest(l.to_ascii_uppercase())));
         let blobs: BTreeMap<Digest, Digest> = blobs.collect();
-        let config = CacheConfig::new(&Records::of_steps(&all), &blobs);
+        let config = CacheConfig::new(&all, &blobs);
         assert_eq!(config.layers.len(), 4);
         let text = serde_json::to_string(&config).unwrap();
         let config: CacheConfig = serde_json::from_str(&text).unwrap();
         let diff_ids = blobs.iter().map(|(layer, blob)| (*blob, *layer)).collect();
         let expected = steps(&[("1", "a"), ("2", "ab"), ("3", "aba"), ("4", "c")]);
-        assert_eq!(config.records(&diff_ids).unwrap().steps(), expected);
+        assert_eq!(config.steps(&diff_ids).unwrap(), expected);
     }
 
     #[test]
     fn an_image_has_the_steps_of_its_own_layers() {
         let all = steps(&[("1", "a"), ("2", "ab"), ("3", "c"), ("4", "d"), ("5", "b")]);
         let image: Vec<Digest> = "abc".chars().map(digest).collect();
-        let records = inline_records(&Records::of_steps(&all), &image);
+        let records = inline_records(&all, &image);
         let config = CacheConfig::of_image(records, &image);
         let same = image.iter().map(|layer| (*layer, *layer)).collect();
         let expected = steps(&[("1", "a"), ("2", "ab"), ("3", "c"), ("5", "b")]);
-        assert_eq!(config.records(&same).unwrap().steps(), expected);
+        assert_eq!(config.steps(&same).unwrap(), expected);
     }
 
     #[test]
-    fn buildkit_records_are_read_and_broken_ones_rejected() {
+    fn buildkit_records_are_skipped_and_broken_ones_rejected() {
         let read = |text: &str| {
             let text = text.replace("BLOB", &digest('A').to_string());
             let config: CacheConfig = serde_json::from_str(&text).unwrap();
             let diff_ids = BTreeMap::from([(digest('A'), digest('a'))]);
-            config
-                .records(&diff_ids)
-                .map(|records| records.steps().len())
+            config.steps(&diff_ids).map(|steps| steps.len())
         };
         let layers = r#""layers":[{"blob":"BLOB","parent":-1}]"#;
         let foreign = r#""records":[{"digest":"sha256:1"},{"digest":"random:2"},{"layers":[{"layer":0,"createdAt":"2026-01-02T03:04:05.1+02:00"}],"digest":"sha256:3","inputs":[[{"selector":"s","link":0}]]}]"#;

@@ -37,7 +37,7 @@ async fn a_directory_brings_steps_to_another_node_and_does_not_grow() {
     let two = step(&from, scratch.path(), "two", &one.diff_ids).await;
     let steps = CachedSteps::from([("1".to_owned(), one.clone()), ("2".to_owned(), two.clone())]);
     for form in [CacheForm::Index, CacheForm::Manifest] {
-        from.export_cache(&place("latest"), form, &Records::of_steps(&steps), &[])
+        from.export_cache(&place("latest"), form, &steps, &[])
             .await
             .unwrap();
     }
@@ -69,12 +69,7 @@ async fn a_directory_brings_steps_to_another_node_and_does_not_grow() {
     let cache = third.import_cache(&place("latest")).await.unwrap();
     let only_one = CachedSteps::from([("1".to_owned(), one)]);
     third
-        .export_cache(
-            &place("latest"),
-            CacheForm::Manifest,
-            &Records::of_steps(&only_one),
-            &[cache],
-        )
+        .export_cache(&place("latest"), CacheForm::Manifest, &only_one, &[cache])
         .await
         .unwrap();
     assert_eq!(blobs(), 3);
@@ -97,7 +92,7 @@ async fn a_corrupt_cache_is_an_error_and_imports_nothing() {
     let one = step(&images, scratch.path(), "one", &[]).await;
     let steps = CachedSteps::from([("1".to_owned(), one.clone())]);
     images
-        .export_cache(&place, CacheForm::Manifest, &Records::of_steps(&steps), &[])
+        .export_cache(&place, CacheForm::Manifest, &steps, &[])
         .await
         .unwrap();
 
