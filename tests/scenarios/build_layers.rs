@@ -143,24 +143,6 @@ fn a_copy_runs_again_when_any_copied_property_changes() {
 }
 
 #[test]
-fn the_cache_and_the_layers_of_an_earlier_version_are_not_trusted() {
-    let mut host = host_with_tools();
-    let dockerfile = format!("{BASE}RUN mkdir /made\n");
-    // Earlier versions packed whole seconds.
-    let options = "--build-arg SOURCE_DATE_EPOCH=1000";
-    build(&host, options, &dockerfile).succeeds();
-    host.kill_agent();
-    let as_earlier = "rm layers.v2 && setfattr -n user.unpacked -v 1 layers/*/made";
-    let store = host.path("data/images");
-    (host.shell(&format!("cd {} && {as_earlier}", store.display()))).succeeds();
-    host.start_agent();
-    assert_eq!(output(&host, "/tools/getfattr -d /made"), "");
-    let archive = host.path("app.tar").display().to_string();
-    (host.wharfie(&format!("image save -o {archive} app:1"))).succeeds();
-    (build(&host, options, &dockerfile).succeeds()).never_says("CACHED");
-}
-
-#[test]
 fn no_cache_does_not_reuse_the_layer_of_workdir() {
     let host = Host::new();
     let dockerfile = "FROM busybox:1.35\nRUN --mount=type=secret,id=script sh /run/secrets/script\nWORKDIR /srv/app\n";

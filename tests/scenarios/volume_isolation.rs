@@ -25,7 +25,7 @@ fn users_of_the_host_cannot_reach_the_files_of_containers() {
     let mut host = Host::bare();
     let (top, data) = (host.path(""), host.path("data"));
     let (top, data) = (top.display(), data.display());
-    // Recreate the permissions that an earlier release left.
+    // An administrator has created the directories, and others may traverse them.
     host.shell(&format!(
         "chmod 755 {top} && mkdir -m 711 {data} {data}/volumes"
     ))

@@ -245,7 +245,6 @@ fn update_node(host: usize, update: NodeUpdate) -> Command {
 fn description(host: usize) -> NodeDescription {
     let gpus: BTreeSet<String> = (0..4).map(|number| format!("gpu{number}")).collect();
     NodeDescription {
-        supports_failover: true,
         hostname: format!("host{host}"),
         architecture: ["amd64", "amd64", "arm64"][host % 3].to_owned(),
         os: "linux".to_owned(),

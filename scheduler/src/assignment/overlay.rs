@@ -158,7 +158,7 @@ pub(super) fn overlay(
         ipv6: network.node_addresses_ipv6.get(node).copied(),
         remote,
         ingress_addresses: ingress_addresses.collect(),
-        ingress_targets: Some(ingress_targets.to_vec()),
+        ingress_targets: ingress_targets.to_vec(),
         encryption: is_encrypted(state, network).then(|| wireguard_keys(state, node, endpoints)),
     })
 }

@@ -9,7 +9,7 @@ use wharfie_model::time::Timestamp;
 use super::command::BackupEvent;
 use super::{CommandError, Reply, history};
 use crate::backups::failover;
-use crate::state::{Change, Draft, State};
+use crate::state::{Change, Draft};
 
 /// The number of restores that a deployment remembers.
 const MAX_RESTORES: usize = 20;
@@ -19,7 +19,6 @@ pub(super) fn set_repository(
     mut repository: Option<Repository>,
 ) -> Result<Reply, CommandError> {
     let state = draft.state().clone();
-    check_releases(&state, "backup repositories")?;
     if repository.is_none()
         && let Some(volume) = state.volumes.values().find(|it| it.spec.backup.is_some())
     {
@@ -55,20 +54,6 @@ pub(super) fn set_repository(
     }
     draft.push(Change::SetRepository(repository.map(Arc::new)));
     Ok(Reply::Done)
-}
-
-/// Refuses a change that a node of an earlier release could not read.
-pub(super) fn check_releases(state: &State, feature: &str) -> Result<(), CommandError> {
-    let older = state
-        .nodes
-        .values()
-        .find(|it| !it.description.supports_failover);
-    older.map_or(Ok(()), |node| {
-        Err(CommandError::DataProtection {
-            problem: format!("node {} runs a release without {feature}", node.name()),
-            remedy: "Upgrade or remove it first.".into(),
-        })
-    })
 }
 
 pub(super) fn set_aside(draft: &mut Draft<'_>, volumes: &[String]) -> Result<Reply, CommandError> {

@@ -3,7 +3,6 @@
 use wharfie_model::plugin::{Plugin, full_name};
 use wharfie_model::volume::VolumeSpec;
 
-use super::backups::check_releases;
 use super::{CommandError, Reply};
 use crate::state::{Change, Draft, State};
 
@@ -13,7 +12,6 @@ pub(super) fn set(
     expected: Option<&String>,
     plugin: Option<Box<Plugin>>,
 ) -> Result<Reply, CommandError> {
-    check_releases(draft.state(), "managed plugins")?;
     if draft.state().plugins.get(&name).map(|it| &it.revision) != expected {
         return Err(CommandError::DataProtection {
             problem: format!("another command has changed plugin {name}"),

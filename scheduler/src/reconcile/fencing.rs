@@ -47,13 +47,12 @@ pub fn policy(state: &State, task: &Task) -> Option<NodeLossPolicy> {
 
 /// Returns the autonomy that a run gets if it is placed now.
 pub(super) fn autonomy(state: &State, task: &Task) -> Autonomy {
-    let has_leases = || node_of(state, task).is_some_and(|it| it.description.supports_failover);
     match policy(state, task).or_else(|| future_policy(state, task)) {
         None => Autonomy::Full,
         // No other node can run it.
         Some(NodeLossPolicy::Wait) if !data::held_by(state, task).is_empty() => Autonomy::Full,
-        Some(NodeLossPolicy::Replace | NodeLossPolicy::Restore) if has_leases() => Autonomy::Leased,
-        Some(_) => Autonomy::KeepRunning,
+        Some(NodeLossPolicy::Replace | NodeLossPolicy::Restore) => Autonomy::Leased,
+        Some(NodeLossPolicy::Wait) => Autonomy::KeepRunning,
     }
 }
 

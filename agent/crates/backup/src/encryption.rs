@@ -15,8 +15,6 @@ use thiserror::Error;
 pub(super) const MAGIC: &[u8] = b"age-encryption.org/v1\n";
 /// The first bytes of a file from `age --armor`, cut to the length of [`MAGIC`].
 pub(super) const ARMOR_MAGIC: &[u8] = b"-----BEGIN AGE ENCRYPT";
-/// The first bytes of a file in the format that wharfie used before age.
-pub(super) const OLD_MAGIC: &[u8] = b"WHFCRYP1";
 
 /// scrypt's cost as a power of two. This is OWASP's recommendation, and takes 128 MiB of memory.
 ///
@@ -28,10 +26,6 @@ const MAX_WORK_FACTOR: u8 = 20;
 /// Why an encrypted file cannot be read.
 #[derive(Debug, Error)]
 pub(super) enum DecryptionError {
-    #[error(
-        "the file is encrypted in the format of an earlier version of wharfie: restore it with the version that created it, then create a new backup"
-    )]
-    OldFormat,
     #[error("the file is an ASCII-armored age file: decrypt it with `age --decrypt` first")]
     Armored,
     #[error(
@@ -215,7 +209,6 @@ mod tests {
             let opened = crate::open(file, || panic!("asked for a passphrase"));
             opened.map(drop).unwrap_err().to_string()
         };
-        assert!(error(&[OLD_MAGIC, &[0; 64]].concat()).contains("earlier version"));
         assert!(error(b"-----BEGIN AGE ENCRYPTED FILE-----\n").contains("armored"));
         let mut for_key = encrypted(b"");
         for_key[MAGIC.len()..][..9].copy_from_slice(b"-> X25519");

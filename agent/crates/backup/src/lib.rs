@@ -54,7 +54,7 @@ use wharfie_archive::Root;
 use wharfie_archive::pack::pack_exactly;
 use wharfie_sys::durable::{self, Durability};
 
-use self::encryption::{ARMOR_MAGIC, DecryptionError, MAGIC, OLD_MAGIC, decrypt, encrypt};
+use self::encryption::{ARMOR_MAGIC, DecryptionError, MAGIC, decrypt, encrypt};
 pub use self::format::{BackupError, Manifest, verify};
 
 /// Writes an archive in the backup format.
@@ -115,9 +115,6 @@ pub fn open<'a>(
     (&mut input)
         .take(MAGIC.len() as u64)
         .read_to_end(&mut magic)?;
-    if magic.starts_with(OLD_MAGIC) {
-        return Err(DecryptionError::OldFormat.into());
-    }
     if magic == ARMOR_MAGIC {
         return Err(DecryptionError::Armored.into());
     }

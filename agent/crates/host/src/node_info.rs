@@ -197,8 +197,6 @@ pub fn detect(
         has_backup_schedule: false,
         has_dns_provider: false,
         wireguard_key: String::new(),
-        supports_failover: true,
-        supports_prefetch: true,
         preserves_client_ip: wharfie_network::preserves_client_ip(),
     }
 }

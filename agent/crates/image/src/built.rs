@@ -191,7 +191,6 @@ impl Images {
             let packed = pack_new(directory.as_ref(), deferred, BackgroundHash::default());
             let hashed = packed.and_then(|(hash, packed)| Ok((hash.finish()?, packed)));
             let ((digest, bytes), packed) = hashed.map_err(StoreError::NewLayer)?;
-            store.mark_upgraded()?;
             store.place_layer(directory.as_ref(), &digest, packed.split.as_ref())?;
             let blob = Descriptor::plain_layer(digest, bytes);
             let record = LayerRecord {

@@ -33,7 +33,6 @@ use super::split::{LayerSplit, Splitter};
 pub(super) mod deferred;
 pub(super) mod pack;
 mod tree;
-pub(super) mod upgrade;
 
 use tree::Tree;
 pub(super) use tree::inherit_ownership;

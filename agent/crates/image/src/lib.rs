@@ -127,7 +127,6 @@ mod store;
 #[cfg(target_os = "linux")]
 mod transfer;
 #[cfg(target_os = "linux")]
-mod upgrade;
 #[cfg(target_os = "linux")]
 mod usage;
 #[cfg(target_os = "linux")]
@@ -359,7 +358,6 @@ impl Images {
             };
             store.restore_layers(&mut metadata, limits);
             proof::remove_unproven_names(&store, &mut metadata);
-            upgrade::run(&store, &mut metadata);
             let view = MetadataView::new(&store, metadata, &MetadataView::default());
             store.gc(&view.metadata, used_layers(&used_images).as_ref());
             Ok((store, view))

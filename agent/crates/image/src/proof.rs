@@ -104,7 +104,7 @@ pub(super) fn verify_new_names(
     Ok(())
 }
 
-/// Removes the names that earlier releases, or the recovery of lost metadata, have recorded without a proof.
+/// Removes the names that the recovery of lost metadata has recorded without a proof.
 pub(super) fn remove_unproven_names(store: &ContentStore, metadata: &mut MetadataStore) {
     let mut unproven = Vec::new();
     for (name, image) in &metadata.names {

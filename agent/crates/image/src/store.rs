@@ -5,7 +5,6 @@
 //! layers/<26 chars>/   unpacked layers, in the form that overlayfs mounts
 //! splits/<26 chars>    the rest of their archives; see [`split`](super::split)
 //! images.json          the metadata, which determines what exists; see [`durable`]
-//! layers.v2            empty; exists after the [`upgrade`](super::upgrade) of layers from earlier versions
 //! tmp/                 unfinished content; emptied when the store is opened
 //! ```
 //!
@@ -38,8 +37,6 @@ use super::manifest::Descriptor;
 use super::reference::Reference;
 use super::split::LayerSplit;
 use crate::metadata::MetadataStore;
-
-const UPGRADE_MARKER: &str = "layers.v2";
 
 /// The files of a layer, not yet in the store: deleted when dropped.
 pub(crate) struct LayerFiles {
@@ -92,21 +89,6 @@ impl ContentStore {
         self.root.join("images.json")
     }
 
-    /// Returns whether all built layers have exactly the files in their archives.
-    pub(super) fn is_upgraded(&self) -> bool {
-        self.root.join(UPGRADE_MARKER).exists()
-    }
-
-    /// Marks the store as upgraded. Must succeed before a new layer is built, because an upgrade
-    /// would damage that layer.
-    pub(super) fn mark_upgraded(&self) -> Result<(), StoreError> {
-        let path = self.root.join(UPGRADE_MARKER);
-        if !path.exists() {
-            File::create(&path).map_err(|error| failed("create", &path, error))?;
-        }
-        Ok(())
-    }
-
     /// Returns the directory for unfinished content.
     pub(super) fn temporary_root(&self) -> PathBuf {
         self.root.join("tmp")
@@ -144,7 +126,7 @@ impl ContentStore {
             self.open_archive(&blob.digest)
                 .and_then(|mut it| it.write_to(&mut archive))
         } else {
-            // An earlier release has built it.
+            // It was built here, and has too many files for a split.
             pack(&files, &mut archive).map(drop)
         };
         packed.map_err(|error| failed("pack", &files, error))?;

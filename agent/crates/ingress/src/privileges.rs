@@ -23,10 +23,6 @@ pub(super) fn drop_all(log_directory: &Path, confine: Confine) -> io::Result<()>
         return Ok(());
     }
     chroot(".")?;
-    // An earlier release wrote its log as root.
-    for entry in std::fs::read_dir(".")? {
-        lchown(entry?.path(), Some(ID), Some(ID))?;
-    }
     lchown(".", Some(ID), Some(ID))?;
     confine(ID, &["CAP_NET_BIND_SERVICE"])
 }

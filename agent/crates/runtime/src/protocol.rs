@@ -123,8 +123,6 @@ pub(super) enum StreamTag {
     Stderr,
     /// The client sends no more input.
     StdinEnd,
-    /// Announces [`Self::OutputEnd`]. The shims of earlier releases send neither.
-    OutputStart,
     /// The container has exited, and all of its output has been sent.
     OutputEnd,
 }
@@ -136,8 +134,7 @@ impl StreamTag {
             Self::Stdout => 1,
             Self::Stderr => 2,
             Self::StdinEnd => 3,
-            Self::OutputStart => 4,
-            Self::OutputEnd => 5,
+            Self::OutputEnd => 4,
         }
     }
 
@@ -147,7 +144,6 @@ impl StreamTag {
             Self::Stdout,
             Self::Stderr,
             Self::StdinEnd,
-            Self::OutputStart,
             Self::OutputEnd,
         ]
         .into_iter()

@@ -275,7 +275,7 @@ impl AsyncWrite for Terminal {
 pub struct AttachOutput {
     container: ContainerId,
     connection: Arc<ShimConnection>,
-    /// Whether the shim has announced [`StreamTag::OutputEnd`], and has not sent it yet.
+    /// Whether the shim has yet to send [`StreamTag::OutputEnd`].
     awaits_end: bool,
 }
 
@@ -298,7 +298,7 @@ pub(super) fn split_attached(
     let output = AttachOutput {
         container: container.clone(),
         connection,
-        awaits_end: false,
+        awaits_end: true,
     };
     (output, input)
 }
@@ -327,8 +327,8 @@ impl AttachOutput {
             let stream = match bytes.first().copied().and_then(StreamTag::of) {
                 Some(StreamTag::Stdout) => Stream::Stdout,
                 Some(StreamTag::Stderr) => Stream::Stderr,
-                Some(tag @ (StreamTag::OutputStart | StreamTag::OutputEnd)) => {
-                    self.awaits_end = tag == StreamTag::OutputStart;
+                Some(StreamTag::OutputEnd) => {
+                    self.awaits_end = false;
                     continue;
                 }
                 Some(StreamTag::Stdin | StreamTag::StdinEnd) | None => continue,

@@ -77,7 +77,7 @@ pub type Hijacked = TokioIo<hyper::upgrade::Upgraded>;
 pub struct Attached {
     pub connection: Hijacked,
     /// Whether the node confirms complete output: see [`Demultiplexer::is_confirmed`]. It does not
-    /// for a process with a TTY, and neither do earlier releases.
+    /// for a process with a TTY.
     pub confirms_end: bool,
 }
 

@@ -119,7 +119,7 @@ impl Watch {
         let path = format!("{PATH}?since={}", self.since.load(Ordering::Relaxed));
         let asking = tokio::time::timeout(TIMEOUT, self.client.get_optional(&path));
         let response = (asking.await).map_err(|_| CliError::new("the node does not respond"))??;
-        // A node of an earlier release keeps no record.
+        // Docker Engine keeps no record.
         let Some(UncleanStops { revision, stops }) = response else {
             return Ok(Vec::new());
         };

@@ -290,9 +290,8 @@ pub struct AssignedOverlay {
     #[serde(default)]
     pub ingress_addresses: Vec<IngressAddress>,
     /// The only targets on this node that nodes without containers on the network may reach.
-    /// `None`, sent by an older manager, means no restriction.
     #[serde(default)]
-    pub ingress_targets: Option<Vec<IngressTarget>>,
+    pub ingress_targets: Vec<IngressTarget>,
     /// Encryption keys; `None` if tunnel traffic is unencrypted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encryption: Option<WireGuardKeys>,

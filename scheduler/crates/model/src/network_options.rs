@@ -53,8 +53,8 @@ pub enum OptionError {
 }
 
 impl NetworkOptions {
-    /// Returns the options and their errors. An invalid option falls back to its default, so a
-    /// network that an earlier release accepted keeps working.
+    /// Returns the options and their errors. An invalid option has its default: a network with
+    /// errors is refused before it is stored.
     pub fn parse(options: &BTreeMap<String, String>) -> (Self, Vec<OptionError>) {
         let mut reader = Reader {
             options,

@@ -55,12 +55,6 @@ pub struct NodeDescription {
     /// The node's public key for encrypted networks, in hex; empty on a standalone host.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub wireguard_key: String,
-    /// Whether the node's release has run leases and the backup repository.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub supports_failover: bool,
-    /// Whether the node's release can pull images ahead of a deployment, and report its disk usage.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub supports_prefetch: bool,
     /// Whether the node's settings let it publish the DNS records that certificate authorities ask for.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_dns_provider: bool,
@@ -225,7 +219,6 @@ impl Node {
             id: NodeId::new(name),
             description: NodeDescription {
                 hostname: name.to_owned(),
-                supports_failover: true,
                 ..NodeDescription::default()
             },
             labels: BTreeMap::new(),

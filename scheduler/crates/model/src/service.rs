@@ -388,7 +388,7 @@ pub struct Service {
     /// Set by a removal; the row is removed with the last container.
     pub removal: Option<StopRequest>,
     /// Progress of the update to the current version.
-    #[serde(default, rename = "update")]
+    #[serde(default)]
     pub rollout: Rollout,
     /// Handling of the anonymous volumes of replaced containers.
     pub anonymous_volumes: AnonymousVolumes,

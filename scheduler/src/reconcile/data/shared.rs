@@ -18,7 +18,7 @@ use crate::assignment::{container_data, spec_of};
 use crate::reconcile::{gate, own_volumes, slot, volume_copies};
 use crate::state::{Change, Draft, State};
 
-/// Detaches shared volumes from their nodes. An earlier release or definition has bound them.
+/// Detaches shared volumes from their nodes. An earlier definition has bound them.
 pub(in crate::reconcile) fn release_nodes(draft: &mut Draft<'_>) {
     let volumes = draft.state().volumes.values();
     let bound = volumes.filter(|it| {

@@ -22,8 +22,10 @@ pub struct NodeActivity {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ReadRequest {
-    /// The name of the volume's root in the archive. Further volumes, after commas in the path, get `volumes/NAME`.
+    /// The name of the volume's root in the archive.
     pub root: String,
+    /// Further volumes that are read at the same time. Their roots are `volumes/NAME`.
+    pub others: Vec<String>,
     /// Containers that are paused while the data is read.
     pub pause: Vec<ContainerId>,
     pub hooks: Vec<ContainerHooks>,

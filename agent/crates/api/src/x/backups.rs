@@ -65,7 +65,7 @@ pub(super) async fn set(context: &Arc<Context>, given: RepositoryAccess) -> ApiR
     for node in state
         .nodes
         .values()
-        .filter(|it| it.state() == NodeState::Ready && it.description.supports_failover)
+        .filter(|node| node.state() == NodeState::Ready)
     {
         checks.push(check_on(context, node, &access, &id));
     }

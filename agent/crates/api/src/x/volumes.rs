@@ -133,6 +133,9 @@ pub(super) async fn open(
     root: &str,
     quiescence: Quiescence,
 ) -> Result<Chunks, EngineError> {
+    let Some((first, others)) = names.split_first() else {
+        return Ok(stream::empty().boxed());
+    };
     let turn = take_turn(context, names).await;
     let state = context.state();
     let homes = names.iter().map(|name| home(&state, name));
@@ -180,10 +183,11 @@ pub(super) async fn open(
         .collect();
     let request = ReadRequest {
         root: root.to_owned(),
+        others: others.to_vec(),
         pause: pause.into_iter().collect(),
         hooks: hooks.into_values().collect(),
     };
-    let chunks = read_from(context, node, &names.join(","), request).await?;
+    let chunks = read_from(context, node, first, request).await?;
     Ok(match lease {
         Some(lease) => lease.until_end_of(chunks, users),
         None => chunks,

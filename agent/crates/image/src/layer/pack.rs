@@ -282,7 +282,7 @@ impl<'a, W: Write> Packer<'a, W> {
 
 /// Returns a symlink target as it appears in a header without PAX records. The `tar` crate drops
 /// repeated slashes and inner dots.
-pub(super) fn normalized_target(target: &[u8]) -> Vec<u8> {
+fn normalized_target(target: &[u8]) -> Vec<u8> {
     let mut header = Header::new_gnu();
     match header.set_link_name(OsStr::from_bytes(target)) {
         Ok(()) => header.link_name_bytes().unwrap_or_default().into_owned(),
@@ -334,9 +334,9 @@ mod tests {
         assert_eq!(text.matches("SCHILY.xattr.security.capability").count(), 2);
     }
 
-    /// If this fails, images that earlier versions have built cannot be pushed any more.
+    /// If this fails, a stored layer without a split cannot be pushed after an upgrade.
     #[test]
-    fn the_bytes_match_earlier_versions() {
+    fn the_bytes_never_change() {
         let root = tempfile::tempdir().unwrap();
         let path = |name: &str| root.path().join(name);
         let long = format!("d/{}", "n".repeat(150));
@@ -359,14 +359,11 @@ mod tests {
         }
         std::os::unix::fs::lchown(path("d/file"), Some(5), Some(70_000)).unwrap();
         xattr::set(path("d"), overlay_opaque(), b"y").unwrap();
-        xattr::set(path("d/file"), "user.dropped", b"").unwrap();
-        let time = TimeSpec::new(1_700_000_000, 5);
+        let time = TimeSpec::new(1_700_000_000, 0);
         for name in ["d/file", long, "link", "null", "pipe", "d"] {
             let flags = UtimensatFlags::NoFollowSymlink;
             utimensat(AT_FDCWD, &path(name), &time, &time, flags).unwrap();
         }
-        let scratch = tempfile::tempdir().unwrap();
-        super::super::upgrade::reduce_to_archive(root.path(), None, scratch.path()).unwrap();
         let (packed, Packed { size, .. }) = pack(root.path(), Hashing::new(io::sink())).unwrap();
         let (digest, length, _) = packed.finish();
         assert_eq!(

@@ -169,7 +169,7 @@ fn tunnels_accept_only_nodes_and_packets_to_other_nodes_have_the_nodes_address()
             node: "192.0.2.2".parse().unwrap(),
             preserves_client_ip: false,
         }],
-        ingress_targets: None,
+        ingress_targets: Vec::new(),
         ingress_addresses: Vec::new(),
     });
     check(
@@ -383,7 +383,7 @@ fn overlay_network() -> NetworkRecord {
             node: "2001:db8::2".parse().unwrap(),
             preserves_client_ip: true,
         }],
-        ingress_targets: None,
+        ingress_targets: Vec::new(),
         ingress_addresses: vec![wharfie_model::assignment::IngressAddress {
             address: "10.1.0.8".parse().unwrap(),
             ipv6: "fd00:1::8".parse().ok(),

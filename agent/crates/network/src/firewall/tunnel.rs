@@ -77,7 +77,7 @@ impl Firewall {
         let nodes: BTreeSet<IpAddr> = overlay.remote.iter().map(|remote| remote.node).collect();
         for node in nodes {
             let end = overlay::tunnel_end(overlay, node);
-            let access = if overlay.ingress_targets.is_none() || with_containers.contains(&node) {
+            let access = if with_containers.contains(&node) {
                 Access::Member
             } else {
                 Access::IngressOnly
@@ -85,7 +85,7 @@ impl Firewall {
             let element = format!("{end} . {} : {}", overlay.vni, access.priority(overlay.vni));
             self.add(Set::TunnelPeers(Family::of(end)), element);
         }
-        for target in overlay.ingress_targets.iter().flatten() {
+        for target in &overlay.ingress_targets {
             let (address, protocol) = (target.address, target.protocol.as_str());
             let element = format!("{address} . {protocol} . {}", target.port);
             self.add(Set::IngressTargets(Family::of(address)), element);

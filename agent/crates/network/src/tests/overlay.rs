@@ -29,7 +29,7 @@ fn overlay_network(own: u8, remote: &[u8]) -> AssignedNetwork {
             address: Some([10, 99, 1, own].into()),
             ipv6: None,
             remote: remote.iter().map(endpoint).collect(),
-            ingress_targets: None,
+            ingress_targets: Vec::new(),
             ingress_addresses: vec![IngressAddress {
                 address: [10, 99, 1, 19 - own].into(),
                 ipv6: None,

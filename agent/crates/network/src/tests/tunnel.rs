@@ -54,7 +54,7 @@ async fn check(local: &'static str, node: &'static str, stranger: &'static str) 
                 node,
                 preserves_client_ip: false,
             }],
-            ingress_targets: None,
+            ingress_targets: Vec::new(),
             ingress_addresses: Vec::new(),
         }),
         ..network(1)

@@ -31,7 +31,7 @@ pub(super) struct Origin {
 }
 
 impl Origin {
-    /// Returns `None` for a file of an earlier release, or without extended attributes.
+    /// Returns `None` on a file system without extended attributes.
     pub(super) fn of(file: &File) -> Option<Self> {
         ORIGIN_ATTRIBUTES.into_iter().find_map(|name| {
             let mut value = [0_u8; 64];

@@ -359,13 +359,7 @@ impl Server {
         match StreamTag::of(*tag) {
             Some(StreamTag::Stdin) => self.container.streams.write_input(bytes),
             Some(StreamTag::StdinEnd) => self.container.streams.input_client_done(),
-            Some(
-                StreamTag::Stdout
-                | StreamTag::Stderr
-                | StreamTag::OutputStart
-                | StreamTag::OutputEnd,
-            )
-            | None => {}
+            Some(StreamTag::Stdout | StreamTag::Stderr | StreamTag::OutputEnd) | None => {}
         }
     }
 
@@ -407,7 +401,6 @@ impl Server {
         if let Some(client) = self.clients.get_mut(&id) {
             client.role = ClientRole::Attached;
             client.reply(&Reply::Done);
-            client.send(vec![StreamTag::OutputStart.byte()]);
         }
     }
 

@@ -136,7 +136,7 @@ impl PruneTarget {
             .send_json(Method::POST, "/x/images/prune", &what)
             .await
         {
-            // An earlier release, or Docker Engine.
+            // Docker Engine has no other nodes.
             Err(error) if error.status() == Some(404) => Vec::new(),
             response => response?,
         };

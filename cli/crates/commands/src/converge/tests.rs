@@ -98,7 +98,6 @@ fn a_program_that_exits_with_an_error_has_been_started() {
     check_fault(Goal::Healthy, program, None, "failed");
     check_fault(Goal::Started, Some(Fault::Start), None, "failed");
     check_fault(Goal::Started, Some(Fault::Hook), None, "failed");
-    // A node running an older version does not report the fault.
     check_fault(Goal::Started, None, None, "failed");
     let paused = Some(RolloutPhase::Paused);
     check_fault(Goal::Started, program, paused, "failed");

@@ -90,7 +90,7 @@ pub(in crate::x) async fn prefetch(
     options: &DeployOptions,
 ) -> Result<Vec<String>, EngineError> {
     let state = context.state();
-    if !prefetch::is_supported(&state) || !has_new_image(&state, stack, &options.pins) {
+    if state.nodes.len() < 2 || !has_new_image(&state, stack, &options.pins) {
         return Ok(Vec::new());
     }
     let inputs = (state.clone(), stack.clone(), options.clone());
@@ -166,7 +166,7 @@ pub(in crate::x) async fn transfers(
     logins: &BTreeMap<String, Secret>,
 ) -> Vec<PlannedTransfer> {
     let (state, mut transfers) = (context.state(), Vec::new());
-    if !prefetch::is_supported(&state) {
+    if state.nodes.len() < 2 {
         return transfers;
     }
     for (spec, nodes) in deliveries(&state, plan, stack, pins) {

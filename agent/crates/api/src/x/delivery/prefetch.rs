@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::join_all;
-use scheduler::state::State;
 use tokio::time::{sleep, timeout};
 use wharfie_api_types::x::host::ImagePrefetch;
 use wharfie_distribution::puller::ImageRequest;
@@ -17,7 +16,7 @@ use wharfie_model::cluster::Secret;
 use wharfie_model::container::{ContainerSpec, PullPolicy};
 use wharfie_model::id::NodeId;
 use wharfie_model::image::registry_of;
-use wharfie_model::node::{NodeState, Role};
+use wharfie_model::node::Role;
 
 use crate::endpoint::body::Json;
 use crate::error::{EngineError, bad_request};
@@ -28,15 +27,6 @@ use crate::{Context, proxy};
 /// Well within the minute for which a grant lasts.
 const GRANT_INTERVAL: Duration = Duration::from_secs(20);
 const GRANT_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// Returns whether there are other nodes, and none of them has an earlier release.
-pub(in crate::x) fn is_supported(state: &State) -> bool {
-    let mut ready = state
-        .nodes
-        .values()
-        .filter(|node| node.state() == NodeState::Ready);
-    state.nodes.len() > 1 && ready.all(|node| node.description.supports_prefetch)
-}
 
 /// Brings a container's pinned image to some nodes. Returns the error of each node that does not have it then.
 pub(in crate::x) async fn to_nodes(

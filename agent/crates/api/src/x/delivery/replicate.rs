@@ -32,7 +32,7 @@ pub async fn replicate_images(context: Arc<Context>) {
     let mut counted: BTreeMap<ImageId, Instant> = BTreeMap::new();
     while context
         .watch()
-        .wait_for(|state| prefetch::is_supported(state))
+        .wait_for(|state| state.nodes.len() > 1)
         .await
         .is_ok()
     {

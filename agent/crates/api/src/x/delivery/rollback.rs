@@ -107,11 +107,10 @@ pub(in crate::x) async fn prefetch(
         );
         nodes.retain(|id| {
             *id == context.node
-                || prefetch::is_supported(state)
-                    && state
-                        .nodes
-                        .get(id)
-                        .is_some_and(|it| it.state() == NodeState::Ready)
+                || state
+                    .nodes
+                    .get(id)
+                    .is_some_and(|it| it.state() == NodeState::Ready)
         });
         if let Some((_, error)) = prefetch::to_nodes(context, &image, &logins(state, stack), &nodes)
             .await

@@ -49,22 +49,26 @@ pub(super) const RESUME_TIMEOUT: Duration = Duration::from_secs(60);
 /// A stream of volume data.
 pub(super) type Chunks = BoxStream<'static, std::io::Result<Bytes>>;
 
-/// Reads volumes as tar entries, without the end-of-archive marker. `name` separates them with commas,
-/// which a node of an earlier release rejects. It would silently ignore a new field of the request.
+/// Reads volumes as tar entries, without the end-of-archive marker.
 pub(super) async fn read(
     context: &Arc<Context>,
     name: &str,
     request: ReadRequest,
 ) -> Result<Chunks, EngineError> {
-    let guards = Vec::from_iter(name.split(',').map(|name| context.volumes.guard(name)));
-    let mut sources = Vec::new();
-    for name in name.split(',') {
-        let root = if sources.is_empty() {
-            request.root.clone()
-        } else {
-            format::volume_root(name)
-        };
-        sources.push((context.volumes.attach_for_reading(name).await?, root));
+    let mut guards = vec![context.volumes.guard(name)];
+    guards.extend(
+        request
+            .others
+            .iter()
+            .map(|other| context.volumes.guard(other)),
+    );
+    let mut sources = vec![(
+        context.volumes.attach_for_reading(name).await?,
+        request.root,
+    )];
+    for other in &request.others {
+        let directory = context.volumes.attach_for_reading(other).await?;
+        sources.push((directory, format::volume_root(other)));
     }
     let appends = if request.hooks.is_empty() {
         Appends::Refused

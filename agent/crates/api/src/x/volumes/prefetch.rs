@@ -19,11 +19,7 @@ pub(super) async fn images(
     to: &NodeId,
 ) -> Result<(), EngineError> {
     let (state, nodes) = (context.state(), BTreeSet::from([to.clone()]));
-    let Some(node) = state
-        .nodes
-        .get(to)
-        .filter(|_| prefetch::is_supported(&state))
-    else {
+    let Some(node) = state.nodes.get(to).filter(|_| state.nodes.len() > 1) else {
         return Ok(());
     };
     for task in tasks {

@@ -7,26 +7,23 @@
 //! The cluster state knows nothing of the move before the lease, so a failure until then changes nothing.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures::{StreamExt as _, TryStreamExt as _};
 use http::StatusCode;
 use scheduler::control_plane::{CommandError, check_copy};
 use scheduler::reconcile::{disruption, place, slot, volume_copies};
 use scheduler::state::State;
 use tokio::time::Instant;
-use wharfie_api_types::x::host::ReadRequest;
 use wharfie_api_types::x::volume::MoveRequest;
 use wharfie_model::data::Data;
 use wharfie_model::id::NodeId;
 use wharfie_model::task::{DesiredState, Task};
-use wharfie_sys::error_chain::ErrorChain;
 
 use super::lease::CopyLease;
 use super::transfer::Transfer;
 use super::users::VolumeUsers;
-use super::{check_single_copy, home, node_id, read_from, wait_for_cleanup, with_end, write_to};
+use super::{check_single_copy, home, node_id, wait_for_cleanup};
 use crate::Context;
 use crate::endpoint::body::Empty;
 use crate::error::EngineError;
@@ -71,26 +68,17 @@ pub(in crate::x) async fn run(
     let transfers = precopy(context, &from, to).await;
     // Another move is also the better explanation of a failure.
     check_sources(&context.state(), &request, &from, to)?;
-    let mut transfers = transfers?;
+    let transfers = transfers?;
 
     check(&context.state(), &request, to)?;
     check_lease(&context.state(), &names, to)?;
     let users = VolumeUsers::of_move(context, &names, to).await;
     let lease = CopyLease::begin(context, first, others, Some(to.clone())).await?;
     check_sources(&context.state(), &request, &from, to)?;
-    for name in &names {
-        match transfers.remove(name) {
-            Some(transfer) => transfer.finish(&lease).await?,
-            None => transfer_whole(context, &lease, name, to).await?,
-        }
+    for transfer in transfers {
+        transfer.finish(&lease).await?;
     }
     lease.finish([].into()).await?;
-    // A leader of an earlier release finishes only the first volume.
-    if let Some((name, _)) = sources(&context.state(), others, to)?.pop_first() {
-        return Err(EngineError::Conflict(format!(
-            "volume {first} has moved, but {name} has not: run the command again in a minute"
-        )));
-    }
     users.resume(context).await;
     Ok(Empty)
 }
@@ -100,11 +88,10 @@ async fn precopy(
     context: &Arc<Context>,
     from: &Sources,
     to: &NodeId,
-) -> Result<BTreeMap<String, Transfer>, EngineError> {
-    let mut transfers = BTreeMap::new();
+) -> Result<Vec<Transfer>, EngineError> {
+    let mut transfers = Vec::new();
     for (name, node) in from {
-        let opened = Transfer::open(context, name, node, to).await?;
-        transfers.extend(opened.map(|transfer| (name.clone(), transfer)));
+        transfers.push(Transfer::open(context, name, node, to).await?);
     }
     let is_in_use = |name: &String| {
         let users = volume_copies::moving(&context.state(), name, to);
@@ -116,7 +103,7 @@ async fn precopy(
             break;
         }
         let start = Instant::now();
-        for transfer in transfers.values_mut() {
+        for transfer in &mut transfers {
             transfer.precopy().await?;
         }
         let took = start.elapsed();
@@ -253,31 +240,4 @@ fn check(state: &State, request: &MoveRequest, node: &NodeId) -> Result<(), Engi
         });
     }
     Ok(())
-}
-
-/// Copies a volume in one piece, to or from a node of an earlier release.
-async fn transfer_whole(
-    context: &Arc<Context>,
-    lease: &CopyLease,
-    name: &str,
-    to: &NodeId,
-) -> Result<(), EngineError> {
-    let state = context.state();
-    let from = home(&state, name)?;
-    let request = ReadRequest {
-        root: ".".to_owned(),
-        ..ReadRequest::default()
-    };
-    let chunks = read_from(context, from, name, request).await?;
-    // A read error at the source also fails the request to the destination, which is not at fault.
-    let read_error = Arc::new(OnceLock::new());
-    let noted = read_error.clone();
-    let chunks = chunks.inspect_err(move |error| drop(noted.set(ErrorChain(error).to_string())));
-    let written = write_to(context, to, name, lease.watch(with_end(chunks.boxed()))).await;
-    if let Some(error) = read_error.get() {
-        let from = (state.nodes.get(from)).map_or(from.as_str(), |node| node.name());
-        let text = format!("cannot read volume {name} on node {from}, where it stays: {error}");
-        return Err(EngineError::Unavailable(text));
-    }
-    written
 }

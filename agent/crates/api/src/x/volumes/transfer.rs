@@ -10,7 +10,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::StreamExt as _;
-use http::StatusCode;
 use tokio::io::{AsyncBufReadExt as _, Lines};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -43,20 +42,7 @@ pub(super) struct Transfer {
 }
 
 impl Transfer {
-    /// Returns `None` if one of the nodes runs a release that cannot copy in passes.
     pub(super) async fn open(
-        context: &Arc<Context>,
-        volume: &str,
-        from: &NodeId,
-        to: &NodeId,
-    ) -> Result<Option<Self>, EngineError> {
-        match Self::connect(context, volume, from, to).await {
-            Err(error) if error.status() == StatusCode::NOT_FOUND => Ok(None),
-            result => result.map(Some),
-        }
-    }
-
-    async fn connect(
         context: &Arc<Context>,
         volume: &str,
         from: &NodeId,

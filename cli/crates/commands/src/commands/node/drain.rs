@@ -185,10 +185,7 @@ impl Args {
 
 /// Warns about the containers that a drain may not stop yet.
 pub(super) async fn warn_about_budget(client: &Client, node: &str) -> Result<(), CliError> {
-    // A manager of an earlier release has neither this endpoint nor budgets.
-    let Some(status) = client.get_optional::<DrainStatus>(&path(node)).await? else {
-        return Ok(());
-    };
+    let status: DrainStatus = client.get(&path(node)).await?;
     for (name, reason) in &status.remaining {
         if status.over_budget.contains(name) {
             output::note(format!("warning: container {name} keeps running: {reason}"));
