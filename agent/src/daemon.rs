@@ -91,6 +91,13 @@ pub enum RunError {
         own = env!("CARGO_PKG_VERSION")
     )]
     NewerData { root: PathBuf, last: String },
+    #[error(
+        "a development build wrote the files in {root}, which no release can read. To take over its volumes, stop \
+         its containers (`wharfie agent stop --containers` of that build, or a reboot), and run `mv {root} {root}.old`. \
+         Then, before `wharfie up`, run this for each NAME in {root}.old/volumes: \
+         `tar -C {root}.old/volumes/NAME/_data --xattrs --numeric-owner -cf - . | wharfie volume restore NAME -`"
+    )]
+    OlderData { root: PathBuf },
     #[error("cannot {action} {path}")]
     Io {
         action: &'static str,
@@ -165,6 +172,7 @@ async fn serve(
     shutdown: CancellationToken,
 ) -> Result<ExitReason, RunError> {
     let mut kept_sockets = KeptSockets::take_over();
+    data_formats::check(&config.data_root)?;
     check_host()?;
     process::raise_open_file_limit();
     process::reset_umask();
@@ -175,7 +183,7 @@ async fn serve(
     process::create_directory(for_containers.parent().unwrap_or(&config.exec_root))?;
     config.listen.push(for_containers);
     let _lock = process::lock(&config.data_root)?;
-    data_formats::check(&config.data_root)?;
+    data_formats::claim(&config.data_root)?;
     rootless::start_uplink().await?;
     let recorder = Recorder::default();
     let Some(key) = unlock_key(&config, &mut kept_sockets, &recorder, &shutdown).await? else {

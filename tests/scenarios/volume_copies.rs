@@ -500,6 +500,46 @@ fn an_interrupted_move_keeps_the_volumes_of_a_container_together() {
     host.exec("app", "db", "test -s /wal/blob").succeeds();
 }
 
+#[test]
+fn an_older_data_root_is_refused_untouched_and_its_volumes_can_be_taken_over() {
+    let mut host = Host::bare();
+    let root = host.path("data").display().to_string();
+    let files = format!("{root}/volumes/app_data/_data");
+    host.shell(&format!(
+        "mkdir -p {files} {root}/containers && echo '1-1 0.1.0' >{root}/formats && cd {files} \
+         && echo kept >file && ln file link && chown 70:71 . file && chmod 2750 . \
+         && setfattr -n user.mark -v 1 file"
+    ))
+    .succeeds();
+    let listing = format!("find {root} -printf '%p %m %U %C@\\n' -type f -exec sha256sum {{}} ';'");
+    let before = host.shell(&listing).succeeds().stdout;
+    let exec_root = host.path("run").display().to_string();
+    let paths = format!("--data-root {root} --exec-root {exec_root}");
+    let refused = host.wharfie(&format!("agent {paths} --host {}", host.socket()));
+    let refused = refused.fails_with(1).says("a development build");
+    assert_eq!(host.shell(&listing).stdout, before);
+
+    let advice = |program: &str| {
+        let mut quoted = refused.stderr.split('`');
+        let command = quoted.find(|text| text.starts_with(program)).unwrap();
+        let own = format!("| {}", crate::support::binary());
+        command
+            .replace("NAME", "app_data")
+            .replace("| wharfie", &own)
+    };
+    host.shell(&advice("mv ")).succeeds();
+    host.start_agent();
+    host.shell(&advice("tar ")).succeeds();
+    let show = format!(
+        "cd {files} && stat -c '%u:%g %a' . && stat -c '%u %h' file && cat link && getfattr -d file"
+    );
+    let shown = host.shell(&show).succeeds();
+    shown
+        .says("70:71 2750\n70 2\nkept\n")
+        .says("user.mark=\"1\"");
+    host.wharfie("volume rm app_data").succeeds();
+}
+
 /// GNU tar 1.34 stores the second occurrence as a hard link to itself.
 #[test]
 fn an_archive_that_lists_a_file_twice_is_restored() {

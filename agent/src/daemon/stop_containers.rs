@@ -41,9 +41,10 @@ pub async fn stop_containers(config: &DaemonConfig, limit: Duration) -> Result<(
         // No daemon ever ran here.
         return Ok(());
     }
+    data_formats::check(root)?;
     process::create_directory(exec_root)?;
     let _lock = process::lock(root)?;
-    data_formats::check(root)?;
+    data_formats::claim(root)?;
     // Nothing else waits for the exits, which are far fewer than the channel holds.
     let (containers, _exit_event_rx) =
         Containers::open(&root.join("containers"), exec_root).await?;

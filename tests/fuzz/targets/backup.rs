@@ -32,7 +32,7 @@ pub(super) const TARGET: Target = Target {
 const PASSPHRASE: &str = "passphrase";
 
 fn seeds() -> Vec<Vec<u8>> {
-    let manifest = r#"{"version":1,"created":"2026-01-01T00:00:00Z","program":"1","node":"n","cluster":null,"stacks":[],"volumes":["v","w"]}"#;
+    let manifest = r#"{"version":2,"created":"2026-01-01T00:00:00Z","program":"1","node":"n","cluster":null,"stacks":[],"volumes":["v","w"]}"#;
     let state = serde_json::to_string(&State::default()).unwrap();
     let entries = format!(
         "0 backup.json {manifest}\n0 state.json {state}\n5 volumes/v/\n0 volumes/v/f text uid=7\n\

@@ -33,7 +33,9 @@ const DIGEST: &str = "sha256";
 const VOLUMES: &str = "volumes/";
 pub const IMAGES: &str = "images/";
 /// Format version, incremented by any change that older programs cannot read.
-pub const VERSION: u32 = 1;
+pub const VERSION: u32 = 2;
+/// The version of the first release. Of an earlier backup, only the volumes can be read.
+const FIRST_RELEASED: u32 = 2;
 const BLOCK: usize = 512;
 /// File size limit. Even a state with a million containers is smaller.
 const MAX_FILE_BYTES: u64 = 4 << 30;
@@ -64,6 +66,10 @@ pub enum BackupError {
         "the backup has format version {version}, but this program supports only versions up to {VERSION}"
     )]
     Version { version: u32 },
+    #[error(
+        "a development build made this backup, and no release can read its state: deploy the stacks again, and restore only the volumes, with `wharfie volume restore`"
+    )]
+    OlderState,
     #[error("this is not a cluster backup: the entry `{name}` is missing")]
     Missing { name: &'static str },
     #[error("the backup has an invalid entry `{name}`")]
@@ -215,13 +221,14 @@ fn unpack_from_cluster(
         let volume = name.to_owned();
         return Err(BackupError::NoVolume { volume, known });
     }
-    read(input, |volume, files| {
+    let (_, mut archive) = open(input)?;
+    json::<serde::de::IgnoredAny>(&mut archive, STATE)?;
+    read_data(archive, &mut io::sink(), |volume, files| {
         if volume == name {
             unpack_exactly(root, files)?;
         }
         Ok(())
-    })?;
-    Ok(())
+    })
 }
 
 /// Reads a backup. `take_volume` receives each volume's name and files, and may leave files unread.
@@ -237,20 +244,38 @@ pub fn read<'a>(
 pub fn read_with_images<'a>(
     input: impl Read + Send + 'a,
     images: &mut dyn io::Write,
-    mut take_volume: impl FnMut(&str, &mut VolumeFiles<'_, 'a>) -> Result<(), BackupError>,
+    take_volume: impl FnMut(&str, &mut VolumeFiles<'_, 'a>) -> Result<(), BackupError>,
 ) -> Result<(Manifest, State), BackupError> {
+    let (manifest, mut archive) = open(input)?;
+    if manifest.version < FIRST_RELEASED {
+        return Err(BackupError::OlderState);
+    }
+    let state = json(&mut archive, STATE)?;
+    read_data(archive, images, take_volume)?;
+    Ok((manifest, state))
+}
+
+/// Reads the manifest, and returns the archive at the state.
+fn open<'a>(input: impl Read + Send + 'a) -> Result<(Manifest, Tarball<Content<'a>>), BackupError> {
     let mut archive = Tarball::new(DigestReader::new(decompress(input)?)).keeping_reserve();
     let manifest: Manifest = json(&mut archive, MANIFEST)?;
     if manifest.version > VERSION {
         let version = manifest.version;
         return Err(BackupError::Version { version });
     }
-    let state = json(&mut archive, STATE)?;
+    Ok((manifest, archive))
+}
+
+/// Reads everything after the state.
+fn read_data<'a>(
+    mut archive: Tarball<Content<'a>>,
+    images: &mut dyn io::Write,
+    mut take_volume: impl FnMut(&str, &mut VolumeFiles<'_, 'a>) -> Result<(), BackupError>,
+) -> Result<(), BackupError> {
     let mut next = archive.next_entry()?;
     while let Some(entry) = next.take() {
         if entry.name == DIGEST.as_bytes() {
-            check_digest(archive)?;
-            return Ok((manifest, state));
+            return check_digest(archive);
         }
         if entry.name.starts_with(IMAGES.as_bytes()) {
             io::copy(&mut archive, images)?;
@@ -479,6 +504,16 @@ mod tests {
     }
 
     #[test]
+    fn only_the_volumes_of_a_development_build_are_restored() {
+        let old = archive(FIRST_RELEASED - 1);
+        assert!(matches!(
+            verify(old.as_slice()),
+            Err(BackupError::OlderState)
+        ));
+        assert_eq!(unpacked("a", &old), "one two");
+    }
+
+    #[test]
     fn a_backup_with_a_damaged_manifest_is_not_a_plain_archive() {
         // The first byte is the brace, and the third is part of a key.
         for at in [BLOCK, BLOCK + 2] {
@@ -502,7 +537,7 @@ mod tests {
         let at = end - BLOCK;
         changed[at] ^= 1;
         assert!(text_of(&changed).contains("damaged"), "byte {at}");
-        assert!(text_of(&archive(VERSION + 1)).contains("version 2"));
+        assert!(text_of(&archive(VERSION + 1)).contains("version 3"));
         assert!(text_of(&entry("other", b"", NOW)).contains("not a cluster backup"));
     }
 }

@@ -13,12 +13,15 @@
 //! | a new field | the field has a default, and programs ignore unknown fields |
 //! | a new kind of message, change or record | one release reads it, and the next release writes it |
 //!
-//! A release with such a change increments both numbers in [`Program::own`]. Files from earlier
-//! generations can always be read.
+//! A release with such a change increments both numbers in [`Program::own`]. The files of every
+//! earlier release can be read. Generation 1 was never released, and its files are refused.
 
 use std::fmt;
 
 use thiserror::Error;
+
+/// The generation of the first release.
+const FIRST_RELEASED: u32 = 2;
 
 /// A version of wharfie, with the generations that it understands.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,8 +44,8 @@ impl Program {
     pub fn own() -> Self {
         Self {
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            oldest: 1,
-            newest: 1,
+            oldest: 2,
+            newest: 2,
         }
     }
 
@@ -74,9 +77,14 @@ impl Program {
         })
     }
 
+    /// Returns whether this is a development build whose formats no release reads.
+    pub fn predates_releases(&self) -> bool {
+        self.newest < FIRST_RELEASED
+    }
+
     /// Returns whether this program can read the files that `other` has written.
     pub fn can_read_files_of(&self, other: &Self) -> bool {
-        other.oldest <= self.newest
+        !other.predates_releases() && other.oldest <= self.newest
     }
 }
 
@@ -105,11 +113,12 @@ mod tests {
 
     #[test]
     fn successive_releases_understand_each_other_and_files_of_all_earlier_ones() {
-        check("2-3 0.3", "2-3 0.3", "messages files");
-        check("2-3 0.3", "1-2 0.2", "messages files");
-        check("2-3 0.3", "3-4 0.4", "messages files");
-        check("2-3 0.3", "1-1 0.1", "files");
-        check("2-3 0.3", "4-5 0.5", "");
+        check("3-4 0.3", "3-4 0.3", "messages files");
+        check("3-4 0.3", "2-3 0.2", "messages files");
+        check("3-4 0.3", "4-5 0.4", "messages files");
+        check("3-4 0.3", "2-2 0.1", "files");
+        check("3-4 0.3", "5-6 0.5", "");
+        check("2-2 0.1", "1-1 0.1", "");
     }
 
     #[test]
