@@ -6,6 +6,8 @@
 //!
 //! Problems are derived from the state, not from events, so none is lost with a leader. The state
 //! also records what each receiver has accepted, so the next sender does not repeat it.
+//!
+//! A message is recorded after it is sent, because a duplicate is better than a loss.
 
 mod certificates;
 mod nodes;

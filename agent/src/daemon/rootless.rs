@@ -15,6 +15,9 @@
 //! The namespaces last as long as any process is in them, whether the node or a container's shim.
 //! The node's process can therefore be replaced while containers are running, and the kernel
 //! removes everything after the last process exits.
+//!
+//! It is the same node, so the drivers need no second implementation. One thread stays in the host's network, so
+//! that registries and listeners are where the user expects them.
 
 mod namespaces;
 mod requirements;

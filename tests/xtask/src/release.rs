@@ -6,6 +6,9 @@
 //! ```
 //!
 //! The output directory appears only when it is complete. Nothing is published, signed or tagged.
+//!
+//! Zig links against glibc 2.28, so packages alone are enough for every platform. A static musl binary would not
+//! find users and hosts through NSS. macOS gets only the client.
 
 mod notes;
 mod target;

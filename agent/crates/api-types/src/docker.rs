@@ -10,6 +10,8 @@
 //!
 //! The types have the fields of all API versions. Deserialization ignores unknown fields, and accepts the missing fields
 //! and `null` lists in dockerd's responses about containers, images and volumes.
+//!
+//! The types are our own, because they must keep these distinctions, and because we add fields.
 
 pub mod config;
 pub mod container;

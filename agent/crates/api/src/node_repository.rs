@@ -6,6 +6,8 @@
 //!
 //! The directory is an ordinary restic repository. A node serves it only with a token, which the managers pass
 //! to the nodes that back up or restore a volume. The certificate of the caller decides its [`rights`].
+//!
+//! restic's REST protocol runs through the cluster port, so this needs no further program, port or key.
 
 pub(crate) mod gateway;
 mod lock_owners;

@@ -16,6 +16,9 @@
 //! | [`worker`] | follows one source |
 //! | [`sandbox`] | runs `up` where the repository can reach nothing but itself |
 //! | [`transcript`] | keeps the end of the output of `up` (pure) |
+//!
+//! It runs this program's `up` in a sandbox, so the kernel keeps a repository from the manager's files. A list of
+//! Compose attributes could not guarantee that.
 
 pub mod sandbox;
 mod transcript;

@@ -4,6 +4,8 @@
 //! Each call works on a single name in an open directory. It never follows a symlink at that name, and never reuses an
 //! existing file. New files are private to their creator until they get their owner and mode. What to replace, which
 //! file types to allow and which extended attributes to keep is up to the caller.
+//!
+//! `cp` to the user's machine and copies of bind mounts use the `tar` crate instead.
 
 use std::ffi::OsStr;
 use std::fs::File;

@@ -7,6 +7,9 @@
 //!
 //! The copy is kept for the next backup. Only what differs is written, so its change times are exact,
 //! even where those of the source are not. After a crash, the next pass compares all files.
+//!
+//! restic reads the copy, so containers are paused only for the last changes, and restic can restore a volume
+//! without wharfie.
 
 mod attributes;
 mod content;

@@ -10,6 +10,8 @@
 //! handling: the last pass is an ordinary [exact archive](super::pack::pack_exactly) whose files
 //! are already there. The whole stream is one tar archive, with [instructions](instruction) as additional
 //! entries. It is never stored.
+//!
+//! rsync would be another program on each node, and its quick check misses writes through `mmap`.
 
 mod blocks;
 mod instruction;

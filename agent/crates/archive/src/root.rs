@@ -1,4 +1,7 @@
 //! A file tree that is read and written without ever leaving its root directory.
+//!
+//! The kernel resolves every path (`openat2` with `RESOLVE_IN_ROOT`), because most vulnerabilities in container
+//! engines involve path resolution.
 
 use std::io::Read as _;
 use std::os::fd::OwnedFd;

@@ -1,6 +1,9 @@
 //! The parts that every reader of a file tree needs: listing a directory, and recognizing hard links.
 //!
 //! Which files to visit, and what to do with a file that changes meanwhile, is up to the caller.
+//!
+//! Each caller also writes its own headers: a layer's bytes must never change, a container's files may change while
+//! they are read, and the CLI packs the user's own files by path.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;

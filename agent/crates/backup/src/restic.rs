@@ -6,6 +6,9 @@
 //! Reading takes no lock, so that a restore works with a repository that is full, locked or read-only.
 //!
 //! Every node can write to the repository, so restic runs in a sandbox: see `confinement`.
+//!
+//! restic exits with 0 after it has skipped work, so unknown lines on its standard error fail a command. It removes
+//! locks by host name, so it runs under one that identifies the boot and the PID namespace.
 
 mod confinement;
 mod lock_owner;

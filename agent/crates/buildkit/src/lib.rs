@@ -23,6 +23,9 @@
 //! This crate only translates. It never runs a build step itself, never listens for clients, and never reads the cluster's
 //! state: the API hands it upgraded connections, and [`Backend`] is all that it knows about the node.
 //!
+//! tonic and prost run over hyper, because the client opens every connection. File metadata uses our own messages,
+//! because the generated ones reject names that are not UTF-8.
+//!
 //! # Example
 //!
 //! This example parses the outputs that a BuildKit client requests and gets the image names to store.

@@ -10,6 +10,9 @@
 //!
 //! Digests are written as their 64 hex digits. 404: this node does not have the image or the blob.
 //! 503: too many uploads are in progress.
+//!
+//! A worker gets only the images of its tasks, because a compromised worker must neither read nor replace the
+//! programs of other services.
 
 use std::sync::Arc;
 

@@ -1,4 +1,7 @@
 //! Lets unused versions of a layer share the files of a newer one, and hands out only complete layers.
+//!
+//! Only an unused layer gives up files, because containers would see the count of hard links, and ext4 has no
+//! reflinks.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashSet};

@@ -7,6 +7,9 @@
 //! ```
 //!
 //! The cheap checks come first, so that refused clients cannot keep bcrypt or an auth server busy.
+//!
+//! The steps are our own, in a fixed order, and only compression uses tower-http. A stack of tower layers would be
+//! rebuilt with each change of the containers, and every route would pay for it.
 
 use std::net::SocketAddr;
 use std::time::Instant;

@@ -21,6 +21,9 @@
 //! it is about to stop or is briefly unhealthy. UDP has no connections, so its flows move to
 //! another container immediately. Entries that point to a container that is no longer running are
 //! deleted, so the client gets a reset instead of waiting.
+//!
+//! A service has a virtual address even with one replica, because clients such as nginx resolve a name only once.
+//! Nothing here needs IPVS.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

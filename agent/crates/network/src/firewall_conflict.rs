@@ -8,6 +8,9 @@
 //! iptables our bridges are accepted automatically (see [`iptables`]). Other
 //! tables are never modified. Instead, each sentence gives the command that the administrator can
 //! run.
+//!
+//! A real probe would find nothing: from the host itself, it arrives on the loopback interface, which every
+//! firewall accepts.
 
 mod parse;
 mod ruleset;

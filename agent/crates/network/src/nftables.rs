@@ -11,6 +11,9 @@
 //! just a few set elements, as needed when a container starts or exits, go to the kernel without
 //! `nft` (`firewall::element`). The writer also listens for kernel notifications. When another
 //! program deletes our rules (`nft flush ruleset`, a firewall service reload), it reloads them.
+//!
+//! Rules are text for `nft`, although each call takes 15 ms: the pure netlink crates have had only one release, or
+//! are under the GPL.
 
 use std::collections::BTreeSet;
 use std::io;

@@ -11,6 +11,8 @@
 //! The design fails closed. Tunnels of unencrypted networks use a different port, and on every
 //! other interface the firewall drops traffic to the inner port or to an inner address. A node
 //! without a key, or without the interface, therefore exchanges no traffic.
+//!
+//! With one interface for all networks, each pair of nodes needs one tunnel and one key, even through NAT.
 
 mod kernel;
 pub mod userspace;

@@ -6,6 +6,9 @@
 //! Only the target type can tell a struct from a map, so a [`Document`] is a deserializer: whenever the type asks for a
 //! struct, the document renames the object's keys to that struct's field names.
 //!
+//! Ignoring a key such as `ReadOnlyRootfs` would weaken a container. `serde-aux` does not fit: it needs an
+//! attribute on every nested struct, and does not support renamed fields.
+//!
 //! Source: Go's documentation of `json.Unmarshal`; responses of dockerd 20.10.24 (Go 1.19).
 
 use std::fmt;

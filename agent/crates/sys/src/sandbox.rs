@@ -11,6 +11,8 @@
 //!
 //! A process that cannot create namespaces, such as the client of an ordinary user, has no privileges to withhold, and runs
 //! the program directly.
+//!
+//! Landlock is not enough: it covers neither file modes nor, on the kernels of our users, the node's socket.
 
 #[cfg(target_os = "linux")]
 mod confine;

@@ -16,6 +16,9 @@
 //!
 //! The shell only puts a node in place. Everything about the cluster goes through the API, and
 //! nothing about a host is stored on the client.
+//!
+//! The client runs `ssh`, and a node's ssh address is one of its labels. The user's ssh configuration therefore
+//! applies, no node holds a key to another, and no node can be told to replace its own program.
 
 mod facts;
 mod host;

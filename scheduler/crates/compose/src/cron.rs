@@ -1,6 +1,9 @@
 //! Parses crontab(5) expressions: `*/15 8-18 * * mon-fri`, `@daily`, and Go-style `@every 90m`.
 //!
-//! Each error has a position in the expression and a hint. ARCHITECTURE.md explains why no crate is used.
+//! Each error has a position in the expression and a hint.
+//!
+//! No crate fits. `croner` 5.1 reports errors without a position, and reads `5 4 */10 * fri` as either day instead
+//! of both. `jiff-cron` 0.3 reads weekday 1 as Sunday, and loses a daily run when the clocks change.
 
 use std::ops::Range;
 use std::time::Duration;

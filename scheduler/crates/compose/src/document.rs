@@ -1,6 +1,9 @@
 //! A YAML file as a tree of nodes with spans.
 //!
 //! The parser leaves scalars as text; [`check`](mod@super::check) converts them by their schema.
+//!
+//! The parser is `serde-saphyr`, imported as `serde_yaml`, because the crate of that name is archived. The tree is
+//! our own, because errors need a file, line and column.
 
 mod map;
 mod parse;

@@ -1,4 +1,7 @@
 //! The image that a service's image name was resolved to, and the registry of an image name.
+//!
+//! A pin records the image's platforms at deployment, and placement checks them: the scheduler performs no I/O, and
+//! a node would find out only after the pull.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -7,6 +7,8 @@
 //! A report covers the time since the previous one, so a restart of either process needs no
 //! special handling, and a lost report only leaves a gap. Nodes measure a service only while their
 //! assignment says so.
+//!
+//! Only the leader keeps reports. Only its decisions, and the figures behind them, are replicated.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -8,6 +8,8 @@
 //!
 //! Each block pays for its own steps whenever it is entered. A function pays for its arguments before it runs, and for
 //! its result afterward. Nothing reads a clock, so all managers arrive at the same result.
+//!
+//! Managers cannot leave templates to the nodes, because placement needs the expanded names of volumes.
 
 use std::fmt;
 use std::sync::Arc;

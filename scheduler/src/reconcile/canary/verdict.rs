@@ -10,6 +10,8 @@
 //! is false, the chance that its ratio ever reaches `x` is at most `1/x`, no matter how often it is
 //! looked at. This assumes that requests fail independently of each other.
 //!
+//! A fixed threshold would raise false alarms, because it is checked after every report.
+//!
 //! Source: Robbins, "Statistical methods related to the law of the iterated logarithm" (1970).
 
 use std::time::Duration;

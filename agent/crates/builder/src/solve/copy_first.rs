@@ -6,6 +6,9 @@
 //! here:     versions ─► copy, which saves the digests of small files ─┬─► layer
 //!                                                                     └─► the other digests ─► key
 //! ```
+//!
+//! The context is read in place, and large new files are written while the layer is hashed. A step whose files
+//! change meanwhile is not cached.
 
 use futures::future::{join_all, try_join};
 use wharfie_dockerfile::plan::{Operation, Step, StepId};
