@@ -106,7 +106,7 @@ fn is_due(state: &State, volume: &Volume, now: Timestamp) -> bool {
     let Some(policy) = &volume.spec.backup else {
         return false;
     };
-    let exists = volume.node.is_some() && (volume.is_created || !volume.spec.is_plain());
+    let exists = volume.node().is_some() && (volume.copies.is_created() || !volume.spec.is_plain());
     if !exists
         || volume.removing
         || volume.copy.is_some()
@@ -155,7 +155,7 @@ pub fn has_passed(interval: Duration, since: Timestamp, now: Timestamp) -> bool 
 
 /// Returns whether a volume with data has missed its backups.
 pub fn is_late(volume: &Volume, now: Timestamp) -> bool {
-    let has_data = volume.node.is_some() || volume.lost_on.is_some();
+    let has_data = volume.node().is_some() || volume.copies.is_lost();
     volume
         .spec
         .backup
@@ -203,7 +203,7 @@ fn missing_repository(state: &State) -> Option<String> {
 }
 
 fn is_with_repository(state: &State, volume: &Volume) -> bool {
-    volume.node.is_some() && volume.node.as_ref() == repository_node(state)
+    volume.node().is_some() && volume.node() == repository_node(state)
 }
 
 /// Returns one sentence for each backup that is late or has failed.
@@ -227,8 +227,8 @@ pub fn warnings(state: &State, now: Timestamp) -> Vec<String> {
         if volume.is_some_and(|it| is_with_repository(state, it)) {
             warnings.push(format!("{subject} is on the same node as the backup repository, so both would be lost together"));
         }
-        let is_served =
-            volume.is_some_and(|it| it.node.is_some() && !volume_copies::is_unreachable(state, it));
+        let is_served = volume
+            .is_some_and(|it| it.node().is_some() && !volume_copies::is_unreachable(state, it));
         warnings.extend(status.errors.iter().filter_map(|(step, error)| {
             Some(match step {
                 BackupStep::Snapshot => format!("the last backup of {subject} failed: {error}"),

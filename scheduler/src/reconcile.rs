@@ -45,6 +45,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use wharfie_model::copies::CopyKind;
 use wharfie_model::id::NodeId;
 use wharfie_model::node::Node;
 use wharfie_model::task::{DesiredState, Task, TaskState, TaskStatus};
@@ -245,17 +246,16 @@ fn forget_volume(draft: &mut Draft<'_>, node: &NodeId, name: &str) {
     let Some(volume) = state.volumes.get(name) else {
         return;
     };
-    let is_used = volume
-        .nodes()
-        .chain(&volume.mounted_on)
-        .any(|id| id == node);
-    let is_unwanted = volume.obsolete_on.contains(node) || volume.removing && is_used;
+    let is_unwanted = volume
+        .copies
+        .on(node)
+        .is_some_and(|kind| kind == CopyKind::Obsolete || volume.removing && kind.is_assigned());
     if !is_unwanted {
         return;
     }
     let mut volume = (**volume).clone();
-    volume.remove_node(node);
-    if !volume.removing || volume.nodes_with_copies().next().is_some() {
+    volume.copies.forget(node);
+    if !volume.removing || volume.copies.managed().next().is_some() {
         // The data is elsewhere, or other nodes are still deleting their copies.
         draft.push(Change::SetVolume(Arc::new(volume)));
         return;

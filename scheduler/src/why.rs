@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use wharfie_model::copies::CopyKind;
 use wharfie_model::data::Data;
 use wharfie_model::id::{ContainerId, NodeId};
 use wharfie_model::node::{Node, NodeState};
@@ -205,7 +206,7 @@ fn data_locations(state: &State, service: &Service) -> Vec<String> {
     for name in service.spec.container.named_volumes() {
         let data = Data::Volume { name: name.into() };
         let copies = state.volumes.get(name).into_iter();
-        let nodes = copies.flat_map(|volume| &volume.found_on);
+        let nodes = copies.flat_map(|volume| volume.copies.nodes(CopyKind::is_unused));
         lines.extend(nodes.filter_map(|node| node_name(state, Some(node))).map(|node| {
             format!("{node} has an unused copy of {data}: `wharfie volume adopt {name} {node}` uses it")
         }));

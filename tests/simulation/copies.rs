@@ -35,13 +35,14 @@ enum Progress {
 /// Draws the first step of a copy. Returns `None` if the API would refuse that copy.
 pub(crate) fn begin(world: &mut World, number: u64) -> Option<Command> {
     let state = &world.committed;
-    let is_candidate = |it: &&Arc<Volume>| it.is_created && !is_global_volume(&it.spec.name);
+    let is_candidate =
+        |it: &&Arc<Volume>| it.copies.is_created() && !is_global_volume(&it.spec.name);
     let volumes: Vec<_> = state.volumes.values().filter(is_candidate).collect();
     let volume = volumes.get(world.random.index(volumes.len()))?;
     let name = volume.spec.name.clone();
     let to = node(world.random.index(world.hosts.len()));
-    let may_move = volume.node.as_ref() != Some(&to)
-        && !volume.found_on.contains(&to)
+    let may_move = volume.node() != Some(&to)
+        && !volume.copies.is_unused_on(&to)
         && volume_copies::cut_off_borrower(state, &name, &to).is_none()
         && volume_copies::left_behind(state, std::slice::from_ref(&name), &to).is_none();
     let to = may_move.then_some(to);
@@ -85,7 +86,7 @@ pub(crate) fn observe(world: &mut World, before: &State, after: &State) {
     for (name, volume) in after.volumes.iter() {
         let copy = before.volumes.get(name).and_then(|old| old.copy.as_ref());
         let target = copy.and_then(|copy| copy.to.as_ref());
-        if let Some(to) = target.filter(|to| volume.node.as_ref() == Some(*to))
+        if let Some(to) = target.filter(|to| volume.node() == Some(*to))
             && let Some(to) = world.host_with(to)
         {
             world.ledger.record_move(name, to);
@@ -101,7 +102,7 @@ fn is_in_use(state: &State, volume: &Volume) -> bool {
 
 /// Copies a volume to its new host. Returns `None` if that is not possible now.
 fn transfer(world: &World, volume: &Volume, copy: &VolumeCopy) -> Option<()> {
-    let from = world.host_with(volume.node.as_ref()?)?;
+    let from = world.host_with(volume.node()?)?;
     let to = world.host_with(copy.to.as_ref()?)?;
     if !world.can_call(from, to) || !world.can_call(to, from) {
         return None;

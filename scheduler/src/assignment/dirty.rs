@@ -219,7 +219,7 @@ impl DirtyNodes {
             .into_iter()
             .filter_map(|state| state.volumes.get(name));
         for row in rows {
-            self.nodes.extend(row.nodes_with_copies().cloned());
+            self.nodes.extend(row.copies.managed().cloned());
         }
         self.volumes = true;
     }

@@ -12,6 +12,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use wharfie_model::assignment::AssignedVolume;
+use wharfie_model::copies::CopyKind;
 use wharfie_model::http_route::HostCertificate;
 use wharfie_model::id::{NetworkId, NodeId, ServiceId};
 use wharfie_model::node::Role;
@@ -279,17 +280,15 @@ fn managers(state: &State) -> Vec<(NodeId, SocketAddr)> {
 pub(super) fn volumes(state: &State) -> BTreeMap<NodeId, Vec<AssignedVolume>> {
     let mut volumes: BTreeMap<NodeId, Vec<AssignedVolume>> = BTreeMap::new();
     for volume in state.volumes.values() {
-        let used = volume
-            .nodes()
-            .chain(&volume.mounted_on)
-            .map(|node| (node, volume.removing));
-        let obsolete = volume.obsolete_on.iter().map(|node| (node, true));
-        for (node, remove) in used.chain(obsolete) {
+        for (node, kind) in volume.copies.iter() {
+            if !kind.is_assigned() && kind != CopyKind::Obsolete {
+                continue;
+            }
             let of_node = volumes.entry(node.clone()).or_default();
             of_node.push(AssignedVolume {
                 spec: volume.spec.clone(),
-                remove,
-                must_exist: volume.is_created && volume.node.as_ref() == Some(node),
+                remove: volume.removing || kind == CopyKind::Obsolete,
+                must_exist: kind == CopyKind::Primary,
             });
         }
     }

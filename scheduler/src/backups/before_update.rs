@@ -70,7 +70,7 @@ pub(crate) fn due_between(before: &State, after: &State, stack: &str) -> Vec<Str
             history::deployments(after, stack)
                 .any(|it| it.number > last.number && !it.changed.is_empty())
         });
-    let due = volumes(after, stack).filter(|it| is_update && it.node.is_some() && it.is_created);
+    let due = volumes(after, stack).filter(|it| is_update && it.copies.is_created());
     due.map(|it| it.spec.name.clone()).collect()
 }
 
@@ -190,7 +190,7 @@ fn check_complete(after: &State, undone: &Deployment) -> Result<(), CommandError
         }
     }
     let mut names = volumes(after, &undone.stack)
-        .filter(|it| it.node.is_some())
+        .filter(|it| it.node().is_some())
         .map(|it| &it.spec.name);
     if let Some(name) =
         names.find(|it| mounted.contains(*it) && !undone.snapshots.contains_key(*it))
@@ -205,7 +205,7 @@ fn check_complete(after: &State, undone: &Deployment) -> Result<(), CommandError
         );
     }
     for (name, snapshot) in &undone.snapshots {
-        if after.volumes.get(name).and_then(|it| it.node.as_ref()) != Some(&snapshot.node) {
+        if after.volumes.get(name).and_then(|it| it.node()) != Some(&snapshot.node) {
             let remedy = "If it has backups, use `wharfie volume restore --at TIME`.";
             return refuse(
                 format!("volume {name} has left the node that had its snapshot"),
@@ -271,7 +271,7 @@ fn check_stoppable(state: &State, stack: &str) -> Result<(), CommandError> {
 /// Warns about volumes that have data, but no deployment to return to.
 pub fn warnings(state: &State, stack: &str) -> Vec<String> {
     let unprotected = volumes(state, stack)
-        .filter(|it| it.is_created && history::deployments(state, stack).next().is_none());
+        .filter(|it| it.copies.is_created() && history::deployments(state, stack).next().is_none());
     unprotected
         .map(|it| {
             format!(

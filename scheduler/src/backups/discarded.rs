@@ -34,17 +34,14 @@ pub(crate) fn is_total_loss(state: &State, volume: &Volume) -> bool {
             && Some(other.created_at) > status.restored_at
     };
     // After `cluster restore`, there is no snapshot of its own yet.
-    volume.lost_on.is_some()
+    volume.copies.is_lost()
         && status.latest.is_some()
         && !state.volumes.values().any(|it| is_its_copy(it))
 }
 
 fn set_aside<'a>(state: &State, aside: &'a Volume) -> Option<Discarded<'a>> {
     let volume = aside.spec.labels.get(SET_ASIDE_LABEL)?;
-    let (name, node) = (
-        &aside.spec.name,
-        state.nodes.get(aside.node.as_ref()?)?.name(),
-    );
+    let (name, node) = (&aside.spec.name, state.nodes.get(aside.node()?)?.name());
     Some(Discarded {
         volume,
         record: aside,

@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use wharfie_model::backup::BackupStep;
+use wharfie_model::copies::CopyKind;
 use wharfie_model::data::Data;
 use wharfie_model::fencing::{Fence, NodeLossPolicy};
 use wharfie_model::id::NodeId;
@@ -44,7 +45,7 @@ pub fn due(state: &State) -> BTreeSet<Vec<String>> {
         let is_fenced = |node: &Arc<Node>| fencing::allows(state, node, NodeLossPolicy::Restore);
         // A copy that a node still has may be newer than any snapshot.
         let is_gone = home(state, volume).map_or(
-            volume.lost_on.is_some() && volume.found_on.is_empty(),
+            volume.copies.is_lost() && !volume.copies.any(CopyKind::is_unused),
             is_fenced,
         );
         is_gone
@@ -129,7 +130,7 @@ pub fn group(state: &State, volume: &str) -> Vec<String> {
 
 /// Returns whether a volume's data is lost, or on a node that does not respond.
 pub fn is_unavailable(state: &State, volume: &Volume) -> bool {
-    volume.lost_on.is_some() || volume_copies::is_unreachable(state, volume)
+    volume.copies.is_lost() || volume_copies::is_unreachable(state, volume)
 }
 
 /// Returns the node on which to restore volumes that have no usable node. Ties go to `preferred`.
@@ -189,7 +190,7 @@ fn refusal(state: &State, volumes: &[String], node: &Arc<Node>) -> Option<String
             || state
                 .volumes
                 .get(*name)
-                .is_some_and(|it| it.found_on.contains(&node.id))
+                .is_some_and(|it| it.copies.is_unused_on(&node.id))
     };
     if let Some(name) = volumes.iter().find(has_copy) {
         return Some(format!(
@@ -275,7 +276,7 @@ pub(crate) fn set_aside(draft: &mut Draft<'_>, volumes: &[String]) -> Result<(),
             ..VolumeSpec::default()
         };
         let mut aside = Volume::new(spec, None, draft.now);
-        aside.set_node(&node.id);
+        aside.copies.place(&node.id, draft.now);
         draft.push(Change::SetVolume(Arc::new(aside)));
         loss::lose_volume(draft, volume, node);
         for task in volume_copies::users(&state, name) {
@@ -290,9 +291,7 @@ pub(crate) fn set_aside(draft: &mut Draft<'_>, volumes: &[String]) -> Result<(),
 /// Returns whether a node still has to rename its former data of this volume.
 pub(crate) fn is_being_set_aside(state: &State, volume: &str, node: &NodeId) -> bool {
     let mut volumes = state.volumes.values();
-    volumes.any(|it| {
-        it.spec.set_aside_from.as_deref() == Some(volume) && it.node.as_ref() == Some(node)
-    })
+    volumes.any(|it| it.spec.set_aside_from.as_deref() == Some(volume) && it.node() == Some(node))
 }
 
 /// Completes the sentence "waiting …" for a container on a node that is down, unless it only waits for that node.
@@ -445,5 +444,5 @@ fn restore_at_once(draft: &mut Draft<'_>, names: &[String]) -> Result<(), Comman
 }
 
 fn home<'a>(state: &'a State, volume: &Volume) -> Option<&'a Arc<Node>> {
-    state.nodes.get(volume.node.as_ref()?)
+    state.nodes.get(volume.node()?)
 }

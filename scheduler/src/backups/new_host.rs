@@ -53,7 +53,7 @@ pub fn unplaceable(
     let lost = state.volumes.values().filter(|it| {
         it.spec.backup.is_some()
             && it.spec.is_plain()
-            && (it.lost_on.is_some() || it.node.is_some() && workers == Workers::Lost)
+            && (it.copies.is_lost() || it.node().is_some() && workers == Workers::Lost)
     });
     let unplaceable = lost.filter_map(|volume| {
         let name = &volume.spec.name;
@@ -90,6 +90,6 @@ pub fn unwritable(
     }
     let (_, after) = draft.into_parts();
     let lost = (after.volumes.values())
-        .filter(|it| it.spec.backup.is_some() && it.lost_on.is_some() && !it.spec.is_plain());
+        .filter(|it| it.spec.backup.is_some() && it.copies.is_lost() && !it.spec.is_plain());
     Ok(lost.map(|it| it.spec.name.clone()).collect())
 }

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use wharfie_model::backup::BackupStatus;
+use wharfie_model::copies::CopyKind;
 use wharfie_model::data::{Data, Location};
 use wharfie_model::id::NodeId;
 use wharfie_model::node::NodeStatus;
@@ -49,7 +50,7 @@ pub(super) fn discard(
         match draft.state().volumes.get(name) {
             Some(volume) if matches!(data, Data::Volume { .. }) => {
                 let mut volume = Volume::clone(volume);
-                volume.lost_on = None;
+                volume.copies.discard();
                 // Snapshots of the empty volume must not displace those of the lost data.
                 if volume.backups.is_some() || volume.spec.backup.is_some() {
                     volume.backups = Some(BackupStatus::new(draft.now));
@@ -57,7 +58,8 @@ pub(super) fn discard(
                 if let Some(survey) = survey {
                     let state = draft.state();
                     let services = state.services.values().map(|service| &*service.spec);
-                    volume.candidates = devices::candidates(state, services, &volume.spec, survey);
+                    let candidates = devices::candidates(state, services, &volume.spec, survey);
+                    volume.copies.limit_to(candidates);
                 }
                 draft.push(Change::SetVolume(Arc::new(volume)));
             }
@@ -123,15 +125,15 @@ fn adopt_volume(draft: &mut Draft<'_>, name: &str, node: &NodeId) -> Result<(), 
     if volume.spec.is_shared() {
         return Err(not_adopted(name, "it is shared, so it is on no node"));
     }
-    let has_leftovers = !volume.also_on.is_empty() && !loss::is_per_node(state, name);
-    if volume.node.as_ref() == Some(node) && !has_leftovers {
+    let has_leftovers = volume.copies.any(CopyKind::is_own) && !loss::is_per_node(state, name);
+    if volume.node() == Some(node) && !has_leftovers {
         return Ok(());
     }
     if volume.removing || volume.copy.is_some() {
         return Err(not_adopted(name, "it is being removed or copied"));
     }
     // Any node can mount the device in the driver options.
-    let has_copy = volume.nodes().chain(&volume.found_on).any(|it| it == node);
+    let has_copy = volume.copies.is_in_use_on(node) || volume.copies.is_unused_on(node);
     if !has_copy && volume.spec.is_plain() {
         return Err(not_adopted(name, "the node has no unused copy of it"));
     }

@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use wharfie_model::copies::CopyKind;
 use wharfie_model::data::Data;
 use wharfie_model::id::{ContainerId, NodeId};
 use wharfie_model::node::{Node, NodeState, Role};
@@ -44,7 +45,7 @@ pub struct NewHost {
 /// Returns the worker that holds a volume's data, if any. Workers outlive their managers, and their
 /// data is newer than a backup.
 pub fn worker_with<'a>(state: &'a State, volume: &str) -> Option<&'a Arc<Node>> {
-    let home = state.volumes.get(volume)?.node.as_ref()?;
+    let home = state.volumes.get(volume)?.node()?;
     let node = state.nodes.get(home)?;
     (node.role == Role::Worker).then_some(node)
 }
@@ -103,7 +104,7 @@ pub fn restore(
     state.restored_at = Some(now);
     let others = state.nodes.keys().filter(|other| *other != node);
     state.restored_nodes = Arc::new(others.cloned().collect());
-    cancel_deletions(&mut state);
+    cancel_deletions(&mut state, now);
     if let Some(repository) = state.repository.as_mut().map(Arc::make_mut) {
         repository.status = repository.status.forked(now);
     }
@@ -129,15 +130,19 @@ pub fn restore(
         };
         let volume = Arc::make_mut(volume);
         // The new host has no old copies.
-        volume.forget_unused_copy(node);
+        volume.copies.observe(node, false);
         if volume.spec.backup.is_some() || volume.backups.is_some() {
             volume.backups = Some(volume.backup_status().forked(now));
         }
         if volumes.contains(&name) {
-            volume.set_node(node);
-            volume.is_created = true;
             // The containers of a service with a volume on each node keep theirs.
-            volume.also_on.retain(|other| workers.contains(other));
+            let is_replaced =
+                |other: &&NodeId| !workers.contains(*other) || volume.node() == Some(*other);
+            let replaced = volume.copies.nodes(CopyKind::is_in_use).filter(is_replaced);
+            for other in Vec::from_iter(replaced.cloned()) {
+                volume.copies.forget(&other);
+            }
+            volume.copies.adopt(node);
         }
     }
     let mut draft = Draft::new(&state, &mut ids, now);
@@ -156,16 +161,15 @@ pub fn restore(
 }
 
 /// Cancels the deletions that were pending at the time of the backup: a node may have newer data under the same name.
-fn cancel_deletions(state: &mut State) {
+fn cancel_deletions(state: &mut State, now: Timestamp) {
     let volumes = state.volumes.values().cloned().map(|mut row| {
         let volume = Arc::make_mut(&mut row);
         // The manager that made the copy is gone.
         volume.copy = None;
-        let obsolete = std::mem::take(&mut volume.obsolete_on);
-        for node in obsolete.into_iter().chain(volume.moved_from.take()) {
-            volume.keep_former_copy(node);
+        volume.copies.cancel_deletions();
+        if std::mem::take(&mut volume.removing) {
+            volume.copies.expect_again(now);
         }
-        volume.is_created &= !std::mem::take(&mut volume.removing);
         (volume.spec.name.clone(), row)
     });
     state.volumes = volumes.collect();

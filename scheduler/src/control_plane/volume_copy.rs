@@ -100,7 +100,7 @@ pub fn check_copy(state: &State, volume: &Volume, to: Option<&NodeId>) -> Result
 }
 
 fn moves(volume: &Volume, to: &NodeId) -> bool {
-    volume.node.as_ref().is_some_and(|home| home != to)
+    volume.node().is_some_and(|home| home != to)
 }
 
 fn check_unused(state: &State, volume: &str) -> Result<(), CommandError> {
@@ -119,8 +119,7 @@ fn check_unused(state: &State, volume: &str) -> Result<(), CommandError> {
 /// Fails if a container that would move has anonymous volumes. Its node may have reported them only
 /// after the copy began.
 fn check_anonymous_volumes(state: &State, volume: &Volume) -> Result<(), CommandError> {
-    let to = volume.copy.as_ref().and_then(|copy| copy.to.as_ref());
-    let Some(to) = to.filter(|to| moves(volume, to)) else {
+    let Some(to) = volume.copy_target().filter(|to| moves(volume, to)) else {
         return Ok(());
     };
     let would_leave_data = |run: &&Arc<Task>| {
@@ -194,12 +193,12 @@ fn obstacle(state: &State, volume: &Volume, to: Option<&NodeId>) -> Option<&'sta
             "its files belong on the device in its driver options. Copy or unpack them there, and run `wharfie volume adopt VOLUME NODE` if that is another node",
         );
     }
-    if volume.has_several_copies() {
+    if volume.copies.has_several() {
         return Some(
             "several nodes have their own data under this name; once no global service mounts it, select one with `wharfie volume adopt VOLUME NODE`",
         );
     }
-    if volume.obsolete_on.contains(to) {
+    if volume.copies.is_obsolete_on(to) {
         return Some("the node is still deleting an earlier copy");
     }
     let Some(node) = state.nodes.get(to) else {

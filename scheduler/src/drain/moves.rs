@@ -76,7 +76,8 @@ fn start_rank(state: &State, volumes: &[String]) -> Option<usize> {
 fn is_per_node(state: &State, node: &Node, data: &Data) -> bool {
     if let Data::Volume { name } = data {
         let volume = state.volumes.get(name);
-        return volume.is_some_and(|it| it.is_global_only || it.also_on.contains(&node.id));
+        return volume
+            .is_some_and(|it| it.copies.is_global_only() || it.copies.is_own_on(&node.id));
     }
     let mut holders = (state.node_tasks(&node.id))
         .filter(|task| data::held_by(state, task).contains(data))
@@ -141,7 +142,7 @@ fn move_to(state: &State, volume: &str, node: &Arc<Node>) -> Result<VolumeMove, 
 
 fn obstacle(state: &State, name: &str, node: &Node) -> Option<String> {
     let mut volume = Volume::clone(state.volumes.get(name)?);
-    if volume.found_on.contains(&node.id) {
+    if volume.copies.is_unused_on(&node.id) {
         return Some(format!("it has different data in a volume named {name}"));
     }
     if let Some(task) = volume_copies::stranded(state, name, &node.id) {
@@ -154,7 +155,9 @@ fn obstacle(state: &State, name: &str, node: &Node) -> Option<String> {
         ));
     }
     // A move waits until the node has deleted its old copy.
-    volume.obsolete_on.clear();
+    if volume.copies.is_obsolete_on(&node.id) {
+        volume.copies.forget(&node.id);
+    }
     Some(match check_copy(state, &volume, Some(&node.id)).err()? {
         CommandError::VolumeNotCopied { reason, .. } => reason.into_owned(),
         error => error.to_string(),
@@ -169,8 +172,8 @@ fn companions(state: &State, name: &str) -> Vec<String> {
         return vec![name.to_owned()];
     };
     (state.volumes.values())
-        .filter(|it| it.stack == own.stack && it.node == own.node)
-        .filter(|it| !it.removing && !it.is_global_only)
+        .filter(|it| it.stack == own.stack && it.node() == own.node())
+        .filter(|it| !it.removing && !it.copies.is_global_only())
         .filter(is_unused)
         .map(|it| it.spec.name.clone())
         .collect()
@@ -187,9 +190,8 @@ fn load(state: &State, volumes: &[String], node: &Node) -> [usize; 4] {
     };
     let replicas = present().filter(|task| moving.iter().any(|it| it.service == task.service));
     let own = volumes.first().and_then(|name| state.volumes.get(name));
-    let of_stack = (state.volumes.values()).filter(|it| {
-        own.is_some_and(|own| own.stack == it.stack) && it.node.as_ref() == Some(&node.id)
-    });
+    let of_stack = (state.volumes.values())
+        .filter(|it| own.is_some_and(|own| own.stack == it.stack) && it.node() == Some(&node.id));
     let joins_its_backups = crate::backups::repository_node(state) == Some(&node.id)
         && volumes
             .iter()

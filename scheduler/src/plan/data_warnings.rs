@@ -237,8 +237,8 @@ fn left_by_global_service(state: &State, service: &Service) -> Vec<String> {
         let volume = state
             .volumes
             .get(name)
-            .filter(|it| it.has_several_copies())?;
-        let node = state.nodes.get(volume.node.as_ref()?)?.name();
+            .filter(|it| it.copies.has_several())?;
+        let node = state.nodes.get(volume.node()?)?.name();
         (!data::loss::is_per_node(state, name)).then(|| {
             format!("it gets the data of volume `{name}` on node {node}; the data on the other nodes is left behind")
         })

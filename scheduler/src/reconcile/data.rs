@@ -32,15 +32,17 @@ use std::sync::Arc;
 
 use wharfie_model::container::ContainerSpec;
 use wharfie_model::content_template::is_template;
+use wharfie_model::copies::Copies;
 use wharfie_model::data::{Data, DataRecord, Location};
 use wharfie_model::id::NodeId;
 use wharfie_model::node::{Availability, Node};
 use wharfie_model::service::{Service, ServiceSpec};
 use wharfie_model::task::{DesiredState, Task};
+use wharfie_model::volume::Volume;
 
 use super::{own_volumes, place};
 use crate::assignment::{filled_for_slot, joined_containers, joined_from, spec_of};
-use crate::state::{Draft, State, is_on_node};
+use crate::state::{Change, Draft, State, is_on_node};
 
 /// Data that a container needs, and the nodes that have it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -303,6 +305,22 @@ pub(super) fn bind(draft: &mut Draft<'_>, spec: &ServiceSpec, task: &Task) {
     host_paths::bind(draft, spec, task);
 }
 
+/// Applies a transition to a volume, and stores the volume if its copies have changed.
+pub(crate) fn change_copies(
+    draft: &mut Draft<'_>,
+    volume: &Volume,
+    change: impl FnOnce(&mut Copies),
+) {
+    let mut copies = volume.copies.clone();
+    change(&mut copies);
+    if copies != volume.copies {
+        draft.push(Change::SetVolume(Arc::new(Volume {
+            copies,
+            ..volume.clone()
+        })));
+    }
+}
+
 pub(super) fn anonymous_volumes(task: &Task) -> Data {
     Data::AnonymousVolumes {
         service: Some(task.service.clone()),
@@ -318,11 +336,7 @@ fn volume_records(state: &State, spec: &ServiceSpec, task: Option<&Task>) -> Vec
     }
     let named = task.map(|task| own_volumes::with_names(state, spec, task));
     let record = |name: &str| {
-        let volume = state.volumes.get(name)?;
-        let lost = volume.lost_on.clone().map(Location::Lost);
-        let candidates = || Some(volume.candidates.clone()).filter(|nodes| !nodes.is_empty());
-        let location = (volume.node.clone().map(Location::Node).or(lost))
-            .or_else(|| candidates().map(Location::AnyOf))?;
+        let location = state.volumes.get(name)?.copies.location()?;
         Some(DataRecord::new(
             Data::Volume { name: name.into() },
             location,
@@ -340,7 +354,7 @@ fn held_directly(state: &State, task: &Task) -> BTreeSet<Data> {
     };
     let is_here = |name: &&str| {
         let volume = state.volumes.get(*name);
-        volume.is_some_and(|volume| volume.nodes().any(|home| home == node))
+        volume.is_some_and(|volume| volume.copies.is_in_use_on(node))
     };
     let named = own_volumes::with_names(state, spec, task);
     let mut held: BTreeSet<Data> = named

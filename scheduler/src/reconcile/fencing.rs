@@ -156,7 +156,7 @@ pub fn nodes_to_fence(state: &State) -> impl Iterator<Item = &Arc<Node>> {
             let volumes = state
                 .volumes
                 .values()
-                .filter(|it| it.spec.backup.is_some() && it.node.as_ref() == Some(&node.id));
+                .filter(|it| it.spec.backup.is_some() && it.node() == Some(&node.id));
             let users = volumes.flat_map(|it| volume_copies::users(state, &it.spec.name));
             let mut tasks = state
                 .node_tasks(&node.id)

@@ -52,34 +52,10 @@ pub(super) fn pass(draft: &mut Draft<'_>) {
             Some(_) => {}
         }
     }
-    forget_volumes(draft);
+    data::loss::forget_removed_nodes(draft);
     data::loss::forget_unneeded(draft);
     data::host_paths::confirm_pending(draft);
     data::abandoned::forget_adopted(draft);
-}
-
-/// Forgets the copies of volumes on removed nodes. The removal itself has marked their data as lost.
-fn forget_volumes(draft: &mut Draft<'_>) {
-    let state = draft.state();
-    let changes: Vec<_> = state
-        .volumes
-        .values()
-        .filter(|volume| {
-            let mut nodes = volume.nodes_with_copies().chain(&volume.found_on);
-            nodes.any(|node| !state.nodes.contains_key(node))
-        })
-        .map(|row| {
-            let mut volume = (**row).clone();
-            let nodes = row.nodes_with_copies().chain(&row.found_on);
-            for node in nodes.filter(|node| !state.nodes.contains_key(*node)) {
-                volume.remove_node(node);
-            }
-            Change::SetVolume(Arc::new(volume))
-        })
-        .collect();
-    for change in changes {
-        draft.push(change);
-    }
 }
 
 /// Abandons a container on a node that is down, so that it is replaced.

@@ -89,17 +89,20 @@ pub(super) fn bind(draft: &mut Draft<'_>, spec: &ServiceSpec, task: &Task) {
         }
         let is_reader = only_reads(&named.container, name);
         if volume.spec.is_shared() {
-            bound.mounted_on.insert(node.clone());
+            bound.copies.add_mount_point(node);
         } else if spec.mode.is_on_each_node() {
-            bound.add_node(node);
-        } else if volume.node.as_ref().is_none_or(|home| home == node) {
-            bound.set_node(node);
+            bound
+                .copies
+                .add_own(node, volume.spec.is_plain(), draft.now);
+        } else if volume.node().is_none_or(|home| home == node) {
+            bound.copies.place(node, draft.now);
             // A look at one copy, as with `wharfie run`, does not make it the only one with data.
-            bound.is_global_only &=
-                is_reader && matches!(spec.mode, ServiceMode::Standalone { .. });
+            if !is_reader || !matches!(spec.mode, ServiceMode::Standalone { .. }) {
+                bound.copies.claim();
+            }
         }
         if !is_reader {
-            bound.unwritten_on.remove(node);
+            bound.copies.record_writer(node);
         }
         if bound != *volume {
             draft.push(Change::SetVolume(Arc::new(bound)));

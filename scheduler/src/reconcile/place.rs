@@ -24,6 +24,7 @@ pub mod unschedulable;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use wharfie_model::copies::CopyKind;
 use wharfie_model::data::Data;
 use wharfie_model::id::{NodeId, ServiceId};
 use wharfie_model::node::{Availability, Node, NodeStatus};
@@ -138,7 +139,8 @@ impl Placer {
         let Some(service) = state.service_of(task) else {
             return Err(Unschedulable::NoNodes);
         };
-        check_removed_volumes(state, &own_volumes::with_names(state, spec, task))?;
+        let named = own_volumes::with_names(state, spec, task);
+        check_removed_volumes(state, &named, task.node.as_ref())?;
         let data = &data::requirements(state, service, spec, Some(task))?;
         if let Some(node) = &task.node {
             // A successor that is tied to a node would stop its predecessor, and then never start.
@@ -367,18 +369,25 @@ fn missing_volume(state: &State, data: &[Requirement], node: &NodeId) -> Option<
             return false;
         };
         let volume = state.volumes.get(name);
-        !needed.nodes.contains(node) && volume.is_some_and(|it| !it.also_on.contains(node))
+        !needed.nodes.contains(node) && volume.is_some_and(|it| !it.copies.is_own_on(node))
     };
     let data = data.iter().find(has_left)?.data.clone();
     Some(IneligibleReason::MissingData { data })
 }
 
-fn check_removed_volumes(state: &State, spec: &ServiceSpec) -> Result<(), Unschedulable> {
+/// Holds a container back while a node that would give it a new copy of a volume is deleting an old one.
+fn check_removed_volumes(
+    state: &State,
+    spec: &ServiceSpec,
+    node: Option<&NodeId>,
+) -> Result<(), Unschedulable> {
     let is_removed = |name: &&str| {
         let volume = state.volumes.get(*name);
         volume.is_some_and(|volume| {
-            // The node that gets the volume next may be the one that is still deleting an old copy.
-            volume.removing || volume.node.is_none() && !volume.obsolete_on.is_empty()
+            volume.removing
+                || volume.node().is_none() && volume.copies.any(|kind| kind == CopyKind::Obsolete)
+                || spec.mode.is_on_each_node()
+                    && node.is_some_and(|node| volume.copies.is_obsolete_on(node))
         })
     };
     match spec.container.named_volumes().find(is_removed) {
@@ -499,7 +508,7 @@ pub(crate) fn evaluate_nodes(
     state: &State,
     service: &Service,
 ) -> Result<Vec<(NodeId, Option<IneligibleReason>)>, Unschedulable> {
-    check_removed_volumes(state, &service.spec)?;
+    check_removed_volumes(state, &service.spec, None)?;
     if state.nodes.is_empty() {
         return Err(Unschedulable::NoNodes);
     }

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use wharfie_model::copies::Copies;
 use wharfie_model::dependency;
 use wharfie_model::deployment::Deployment;
 use wharfie_model::id::{NetworkId, ServiceId};
@@ -389,17 +390,14 @@ fn used_networks(state: &State) -> BTreeSet<NetworkId> {
 /// deleted too: the next volume with its name would find them.
 fn volumes(draft: &mut Draft<'_>) {
     let rows = draft.state().volumes.values();
-    let with_former = rows.filter(|volume| volume.removing && !volume.former_nodes.is_empty());
-    for mut row in with_former.cloned().collect::<Vec<_>>() {
-        let volume = Arc::make_mut(&mut row);
-        volume.obsolete_on.append(&mut volume.former_nodes);
-        draft.push(Change::SetVolume(row));
+    for volume in Vec::from_iter(rows.filter(|volume| volume.removing).cloned()) {
+        super::data::change_copies(draft, &volume, Copies::delete_former);
     }
     let free: Vec<String> = draft
         .state()
         .volumes
         .values()
-        .filter(|volume| volume.removing && volume.nodes_with_copies().next().is_none())
+        .filter(|volume| volume.removing && volume.copies.managed().next().is_none())
         .map(|volume| volume.spec.name.clone())
         .collect();
     for name in free {

@@ -627,7 +627,7 @@ fn a_global_service_has_a_volume_on_each_node() {
     assert_eq!(fleet.shown(), "n1: db.1 log.1 | n2: log.2 | n3: log.3");
     let holders = |fleet: &Fleet| {
         let volume = fleet.state.volumes.get("shop_data");
-        volume.map_or(0, |volume| volume.nodes().count())
+        volume.map_or(0, |volume| volume.copies.managed().count())
     };
     assert_eq!(holders(&fleet), 3);
     let down = Command::RemoveStack {

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use wharfie_model::backup::BackupStep;
+use wharfie_model::copies::{Copies, CopyKind};
 use wharfie_model::data::Data;
 use wharfie_model::id::{ContainerId, NodeId};
 use wharfie_model::node::{Node, NodeState};
@@ -43,7 +44,9 @@ pub const COPY_LEASE: Duration = Duration::from_secs(60);
 pub(super) fn pass(draft: &mut Draft<'_>) -> Option<Timestamp> {
     let volumes = draft.state().volumes.values();
     let changing: Vec<Arc<Volume>> = volumes
-        .filter(|volume| volume.copy.is_some() || volume.moved_from.is_some())
+        .filter(|volume| {
+            volume.copy.is_some() || volume.copies.any(|kind| kind == CopyKind::Predecessor)
+        })
         .cloned()
         .collect();
     let mut next_expiry: Option<Timestamp> = None;
@@ -168,7 +171,7 @@ pub(super) fn holds_back(state: &State, task: &Task, volume: &str) -> bool {
 /// Returns the node that a volume is being moved to.
 fn destination<'a>(state: &'a State, volume: &str) -> Option<&'a NodeId> {
     let volume = state.volumes.get(volume)?;
-    let (from, to) = (volume.node.as_ref()?, volume.copy.as_ref()?.to.as_ref()?);
+    let (from, to) = (volume.node()?, volume.copy_target()?);
     (from != to).then_some(to)
 }
 
@@ -294,9 +297,7 @@ fn release_former_node(draft: &mut Draft<'_>, volume: &Volume) {
     if !volume.removing && (users(draft.state(), &volume.spec.name).iter()).any(is_waiting) {
         return;
     }
-    let mut volume = volume.clone();
-    volume.obsolete_on.extend(volume.moved_from.take());
-    draft.push(Change::SetVolume(Arc::new(volume)));
+    data::change_copies(draft, volume, Copies::release_predecessor);
 }
 
 /// Returns the volumes of a copy. They are finished or aborted together.
@@ -310,10 +311,7 @@ pub(crate) fn members(state: &State, copy: &str) -> Vec<Arc<Volume>> {
 pub fn consistency_groups(state: &State, volumes: &[String]) -> Vec<Vec<String>> {
     let mut groups: Vec<(Vec<String>, BTreeSet<ContainerId>)> = Vec::new();
     for name in volumes {
-        let home = state
-            .volumes
-            .get(name)
-            .and_then(|volume| volume.node.as_ref());
+        let home = state.volumes.get(name).and_then(|volume| volume.node());
         let mut writers: BTreeSet<ContainerId> = (users(state, name).iter())
             .filter(|task| home.is_some() && task.node.as_ref() == home)
             .filter(|task| {
@@ -356,10 +354,9 @@ fn abort_member(draft: &mut Draft<'_>, volume: &Volume) {
     let mut volume = volume.clone();
     let copy = volume.copy.take();
     volume.removing |= copy.as_ref().is_some_and(|copy| copy.makes_volume);
-    let target = copy.and_then(|copy| copy.to);
-    let is_new = |node: &NodeId| !volume.is_expected_on(node) && !volume.found_on.contains(node);
-    let unfinished = target.filter(is_new);
-    volume.obsolete_on.extend(unfinished);
+    if let Some(target) = copy.and_then(|copy| copy.to) {
+        volume.copies.abort_transfer(&target);
+    }
     draft.push(Change::SetVolume(Arc::new(volume)));
 }
 
@@ -383,16 +380,11 @@ pub(crate) fn finish(draft: &mut Draft<'_>, volume: &Volume, snapshot: Option<St
         backups.restored_from = snapshot;
         backups.errors.remove(&BackupStep::Restore);
     }
-    let Some(node) = target.filter(|node| volume.node.as_ref() != Some(node)) else {
+    let Some(node) = target.filter(|node| volume.node() != Some(node)) else {
         return draft.push(Change::SetVolume(Arc::new(volume)));
     };
     before_update::forget_all(draft, &name);
-    // The containers have been unplaced since an earlier move.
-    let before = volume.moved_from.take().filter(|before| *before != node);
-    volume.obsolete_on.extend(before);
-    volume.moved_from = volume.node.take();
-    volume.is_created = false;
-    volume.set_node(&node);
+    volume.copies.move_to(&node, draft.now);
     // Moving a container records its addresses in the volume, so the volume is stored first.
     draft.push(Change::SetVolume(Arc::new(volume)));
     // A container that was only created is created again on the new node.
@@ -532,8 +524,8 @@ fn has_separate_copy(state: &State, task: &Task, volume: &str) -> bool {
     let Some((volume, node)) = state.volumes.get(volume).zip(task.node.as_ref()) else {
         return false;
     };
-    volume.also_on.contains(node)
-        && volume.copy.as_ref().and_then(|copy| copy.to.as_ref()) != Some(node)
+    volume.copies.is_own_on(node)
+        && volume.copy_target() != Some(node)
         && (state.service_of(task)).is_some_and(|service| service.is_on_each_node())
 }
 
@@ -585,7 +577,7 @@ pub fn cut_off_borrower(state: &State, volume: &str, to: &NodeId) -> Option<Arc<
 /// Returns whether the node that holds a volume's data is unresponsive. If so, its containers
 /// cannot be stopped, and nothing can be read.
 pub fn is_unreachable(state: &State, volume: &Volume) -> bool {
-    let home = volume.node.as_ref().and_then(|node| state.nodes.get(node));
+    let home = volume.node().and_then(|node| state.nodes.get(node));
     home.is_some_and(|home| home.state() != NodeState::Ready)
 }
 

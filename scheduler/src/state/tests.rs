@@ -2,7 +2,6 @@ use proptest::prelude::*;
 use proptest::sample::select;
 use wharfie_model::container::{ContainerSpec, Resources};
 use wharfie_model::fencing::Autonomy;
-use wharfie_model::lease::Leases;
 use wharfie_model::node::Availability;
 use wharfie_model::rollout::Rollout;
 use wharfie_model::service::{AnonymousVolumes, ServiceMode, ServiceSpec};
@@ -12,32 +11,11 @@ use wharfie_model::volume::{Volume, VolumeSpec};
 use super::*;
 
 fn batch(base: u64, name: &str) -> Batch {
-    let volume = Volume {
-        spec: VolumeSpec {
-            name: name.into(),
-            ..VolumeSpec::default()
-        },
-        stack: None,
-        node: None,
-        candidates: [].into(),
-        also_on: BTreeSet::new(),
-        unwritten_on: BTreeSet::new(),
-        mounted_on: BTreeSet::new(),
-        backups: None,
-        is_global_only: false,
-        is_anonymous: false,
-        is_created: false,
-        lost_on: None,
-        replaced_loss_at: None,
-        found_on: BTreeSet::new(),
-        former_nodes: BTreeSet::new(),
-        copy: None,
-        moved_from: None,
-        obsolete_on: BTreeSet::new(),
-        leases: Leases::default(),
-        removing: false,
-        created_at: Timestamp::EPOCH,
+    let spec = VolumeSpec {
+        name: name.into(),
+        ..VolumeSpec::default()
     };
+    let volume = Volume::new(spec, None, Timestamp::EPOCH);
     Batch {
         base,
         changes: vec![Change::SetVolume(Arc::new(volume))],

@@ -133,7 +133,7 @@ fn blocked_removals(state: &State, stack: &str) -> BTreeMap<String, String> {
             .map(|task| task.container.to_string());
         let volumes = (state.volumes.values())
             .filter(|volume| volume.removing && is_own(&volume.stack))
-            .filter(|volume| volume.nodes_with_copies().any(|id| *id == node.id))
+            .filter(|volume| volume.copies.managed().any(|id| *id == node.id))
             .map(|volume| volume.spec.name.clone());
         blocked.extend(
             containers

@@ -9,7 +9,6 @@ use scheduler::state::State;
 use wharfie_model::id::NodeId;
 use wharfie_model::service::Service;
 use wharfie_model::task::{Task, TaskState};
-use wharfie_model::volume::Volume;
 
 use super::{CLIENT_INTERVAL, Event, World};
 use crate::addresses::CurrentHost;
@@ -120,12 +119,8 @@ impl World {
             }
         }
         for (name, volume) in after.volumes.iter() {
-            let place = |it: &Volume| (it.node.clone(), it.is_created, it.lost_on.clone());
-            if before.volumes.get(name).map(|old| place(old)) != Some(place(volume)) {
-                self.log(format!(
-                    "  volume {name} (node, created, lost on): {:?}",
-                    place(volume)
-                ));
+            if before.volumes.get(name).map(|old| &old.copies) != Some(&volume.copies) {
+                self.log(format!("  volume {name}: {:?}", volume.copies));
             }
         }
         // The runs of a scheduled service would push everything else out of the trace.

@@ -155,10 +155,7 @@ async fn make(
         }
     }
     // The oldest files predate the loss and are the only ones that contain the lost volume.
-    let is_any_lost = state
-        .volumes
-        .values()
-        .any(|volume| volume.lost_on.is_some());
+    let is_any_lost = state.volumes.values().any(|volume| volume.copies.is_lost());
     let protected = if settings.volumes && is_any_lost {
         settings.keep
     } else {

@@ -47,7 +47,7 @@ async fn failure(context: &Context, object: &ObjectRef) -> Option<String> {
     let state = context.state();
     let nodes: Vec<&NodeId> = match object {
         ObjectRef::Container(id) => state.container(id)?.node.iter().collect(),
-        ObjectRef::Volume(name) => state.volumes.get(name)?.nodes_with_copies().collect(),
+        ObjectRef::Volume(name) => state.volumes.get(name)?.copies.managed().collect(),
         ObjectRef::Network(_) => Vec::new(),
     };
     for node in nodes.into_iter().filter_map(|id| state.nodes.get(id)) {

@@ -28,6 +28,7 @@ pub mod cluster;
 pub mod container;
 pub mod content;
 pub mod content_template;
+pub mod copies;
 pub mod data;
 pub mod database;
 pub mod dependency;

@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use wharfie_model::cluster::{CertificateAuthority, ClusterSettings};
-use wharfie_model::lease::Leases;
 use wharfie_model::node::AddressPool;
 use wharfie_model::time::Timestamp;
 use wharfie_model::volume::{Volume, VolumeSpec};
@@ -540,32 +539,14 @@ fn sets_and_removes_labels() {
 fn unbinds_and_reports_the_volumes_of_a_removed_node() {
     let mut state = drawn("a:manager b:worker:down");
     let volume = |name: &str, removing| {
-        Change::SetVolume(Arc::new(Volume {
-            spec: VolumeSpec {
-                name: name.into(),
-                ..VolumeSpec::default()
-            },
-            node: Some(NodeId::new("b")),
-            candidates: [].into(),
-            also_on: BTreeSet::new(),
-            unwritten_on: BTreeSet::new(),
-            mounted_on: BTreeSet::new(),
-            backups: None,
-            is_global_only: false,
-            is_anonymous: false,
-            is_created: false,
-            lost_on: None,
-            replaced_loss_at: None,
-            found_on: BTreeSet::new(),
-            former_nodes: BTreeSet::new(),
-            copy: None,
-            moved_from: None,
-            obsolete_on: BTreeSet::new(),
-            leases: Leases::default(),
-            removing,
-            stack: None,
-            created_at: Timestamp::EPOCH,
-        }))
+        let spec = VolumeSpec {
+            name: name.into(),
+            ..VolumeSpec::default()
+        };
+        let mut volume = Volume::new(spec, None, Timestamp::EPOCH);
+        volume.copies.place(&NodeId::new("b"), Timestamp::EPOCH);
+        volume.removing = removing;
+        Change::SetVolume(Arc::new(volume))
     };
     let removed = decide(&mut state, |draft| {
         draft.push(volume("data", false));
@@ -579,8 +560,8 @@ fn unbinds_and_reports_the_volumes_of_a_removed_node() {
         lost.iter().map(|data| data.name()).collect::<Vec<_>>(),
         ["data"]
     );
-    assert!(state.volumes["data"].node.is_none());
-    assert!(state.volumes["old"].lost_on.is_none());
+    assert!(state.volumes["data"].node().is_none());
+    assert!(!state.volumes["old"].copies.is_lost());
 }
 
 #[test]

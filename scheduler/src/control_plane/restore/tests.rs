@@ -64,11 +64,11 @@ fn a_restored_volume_and_its_containers_leave_a_lost_node() {
         world.now,
     )
     .unwrap();
-    assert_eq!(kept.volumes["shop_data"].node, Some(node()));
+    assert_eq!(kept.volumes["shop_data"].node(), Some(&node()));
     assert_eq!(kept.tasks.values().next().unwrap().node, Some(node()));
     let volumes = ["shop_data".to_owned()].into();
     let moved = restore(state, &other, new_host(), &volumes, world.now).unwrap();
-    assert_eq!(moved.volumes["shop_data"].node, Some(other));
+    assert_eq!(moved.volumes["shop_data"].node(), Some(&other));
     // The task is placed again, since its constraints may exclude the host.
     let task = moved.tasks.values().next().unwrap();
     assert_eq!((&task.node, task.status.state), (&None, TaskState::New));
@@ -94,20 +94,25 @@ fn workers_keep_their_volumes_and_containers() {
     state.nodes.insert(manager.clone(), Arc::new(row.clone()));
     row.id = node();
     row.role = Role::Worker;
-    state.nodes.insert(node(), Arc::new(row));
+    state.nodes.insert(node(), Arc::new(row.clone()));
     assert_eq!(worker_with(&state, "shop_data").unwrap().id, node());
     // A global service: the backup contains only the manager's data.
     let mut volume = (*state.volumes["shop_data"]).clone();
-    volume.node = Some(manager.clone());
-    volume.also_on = [node()].into();
-    volume.obsolete_on = [manager.clone()].into();
+    let stale = NodeId::new("n3");
+    row.id = stale.clone();
+    state.nodes.insert(stale.clone(), Arc::new(row));
+    volume.copies.adopt(&manager);
+    volume.copies.abort_transfer(&stale);
     state.volumes.insert("shop_data".into(), Arc::new(volume));
     let volumes = ["shop_data".to_owned()].into();
     let restored = restore(state, &manager, new_host(), &volumes, world.now).unwrap();
     let volume = &restored.volumes["shop_data"];
-    assert_eq!(volume.node, Some(manager));
-    assert_eq!(volume.also_on, [node()].into());
-    assert!(volume.obsolete_on.is_empty(), "it would delete its data");
+    assert_eq!(volume.node(), Some(&manager));
+    assert!(volume.copies.is_own_on(&node()));
+    assert!(
+        volume.copies.is_unused_on(&stale),
+        "it would delete its data"
+    );
     let task = restored.tasks.values().next().unwrap();
     assert_eq!(task.node, Some(node()));
     assert_eq!(task.status.state, TaskState::Running);

@@ -27,8 +27,8 @@ pub(crate) fn pass(draft: &mut Draft<'_>) {
     for known in state.volumes.values() {
         match wanted.remove(&known.spec.name) {
             _ if !known.spec.is_for_bind || known.removing => {}
-            Some(it) if it.node == known.node && it.spec == known.spec => {}
-            Some(it) if it.node == known.node => changed.push(Volume {
+            Some(it) if it.node() == known.node() && it.spec == known.spec => {}
+            Some(it) if it.node() == known.node() => changed.push(Volume {
                 spec: it.spec,
                 ..Volume::clone(known)
             }),
@@ -64,7 +64,7 @@ fn wanted(draft: &Draft<'_>) -> BTreeMap<String, Volume> {
                 spec.name.push('_');
             }
             let mut volume = Volume::new(spec, Some(stack.clone()), draft.now);
-            volume.set_node(node);
+            volume.copies.place(node, draft.now);
             volumes.insert(volume.spec.name.clone(), volume);
         }
     }
@@ -170,7 +170,7 @@ pub(crate) fn writes(state: &State, task: &Task, volume: &str) -> bool {
         .into_iter()
         .flat_map(|it| host_paths::bind_mounts(&it.container));
     !volume.removing
-        && (task.node.is_none() || task.node == volume.node)
+        && (task.node.is_none() || task.node.as_ref() == volume.node())
         && state
             .service_of(task)
             .is_some_and(|it| it.stack == volume.stack)

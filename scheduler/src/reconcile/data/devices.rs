@@ -32,10 +32,9 @@ pub(super) fn record(draft: &mut Draft<'_>, stack: &Stack, survey: &Survey) {
     let changed = unplaced(state, stack).filter_map(|spec| {
         let known = state.volumes.get(&spec.name)?;
         let candidates = candidates(state, stack.services.values(), spec, survey);
-        (known.candidates != candidates).then(|| Volume {
-            candidates,
-            ..Volume::clone(known)
-        })
+        let mut volume = Volume::clone(known);
+        volume.copies.limit_to(candidates);
+        (volume != **known).then_some(volume)
     });
     for volume in changed.collect::<Vec<_>>() {
         draft.push(Change::SetVolume(Arc::new(volume)));
@@ -66,7 +65,7 @@ fn unplaced<'a>(state: &'a State, stack: &'a Stack) -> impl Iterator<Item = &'a 
         let known = state.volumes.get(&spec.name);
         state.nodes.len() > 1
             && spec.host_device().is_some()
-            && known.is_none_or(|known| known.node.is_none())
+            && known.is_none_or(|known| known.node().is_none())
     })
 }
 

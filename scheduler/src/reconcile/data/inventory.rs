@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use wharfie_model::copies::Copies;
 use wharfie_model::data::Location;
 use wharfie_model::id::NodeId;
 use wharfie_model::node::Node;
@@ -25,7 +26,7 @@ use wharfie_model::task::{Task, TaskState};
 use wharfie_model::task_report::FormerPath;
 use wharfie_model::volume::{Volume, VolumeSpec};
 
-use super::{host_paths, loss};
+use super::{change_copies, host_paths, loss};
 use crate::backups::failover;
 use crate::reconcile::{slot, volume_copies};
 use crate::state::{Change, Draft, State};
@@ -57,14 +58,13 @@ pub(crate) fn observe(draft: &mut Draft<'_>, node: &NodeId, present: &[VolumeSpe
         (present.iter().map(|spec| (spec.name.as_str(), spec))).collect();
     for volume in state.volumes.values().filter(|volume| !volume.removing) {
         let is_present = present.contains_key(volume.spec.name.as_str());
-        if volume.node.as_ref() == Some(&node.id) {
+        if volume.node() == Some(&node.id) {
             observe_home(draft, volume, node, is_present);
         } else if volume.spec.is_shared() {
-            let mut volume = Volume::clone(volume);
-            if is_present && !volume.removing && volume.mounted_on.insert(node.id.clone()) {
-                draft.push(Change::SetVolume(Arc::new(volume)));
+            if is_present {
+                change_copies(draft, volume, |copies| copies.add_mount_point(&node.id));
             }
-        } else if !volume.is_expected_on(&node.id) {
+        } else if volume.copy_target() != Some(&node.id) {
             observe_other(draft, volume, &node.id, is_present, is_ahead);
         }
     }
@@ -109,13 +109,14 @@ pub(crate) fn observe_paths(draft: &mut Draft<'_>, node: &NodeId, paths: &[Forme
 pub(crate) fn adopt(draft: &mut Draft<'_>, volume: &Volume, node: &NodeId) {
     let mut volume = volume.clone();
     let name = volume.spec.name.clone();
-    let was_in_use = volume.nodes().any(|known| known == node);
-    volume.also_on.extend(volume.node.take());
-    volume.set_node(node);
+    let was_in_use = volume.copies.is_in_use_on(node);
+    volume.copies.adopt(node);
     if !loss::is_per_node(draft.state(), &name) {
-        volume.give_up_other_copies();
+        volume.copies.retire_own();
     }
-    volume.is_created = volume.spec.is_plain();
+    if !volume.spec.is_plain() {
+        volume.copies.expect_again(draft.now);
+    }
     draft.push(Change::SetVolume(Arc::new(volume)));
     unassign_users(draft, &name, |_, task| {
         was_in_use && task.node.as_ref() == Some(node)
@@ -125,15 +126,18 @@ pub(crate) fn adopt(draft: &mut Draft<'_>, volume: &Volume, node: &NodeId) {
 
 fn observe_home(draft: &mut Draft<'_>, volume: &Volume, node: &Node, is_present: bool) {
     // With driver options, the data is outside the volume's directory, which can be recreated.
-    if is_present == volume.is_created || !volume.spec.is_plain() {
+    if is_present == volume.copies.is_created() || !volume.spec.is_plain() {
         return;
     }
     let mut volume = volume.clone();
-    volume.is_created = is_present;
     // The node must never rename a later volume with the former name.
     volume.spec.set_aside_from = None;
-    if is_present || loss::has_no_home(draft.state(), &volume) {
-        return draft.push(Change::SetVolume(Arc::new(volume)));
+    if is_present {
+        return change_copies(draft, &volume, Copies::confirm);
+    }
+    if loss::has_no_home(draft.state(), &volume) {
+        let now = draft.now;
+        return change_copies(draft, &volume, |copies| copies.expect_again(now));
     }
     loss::lose_volume(draft, &volume, node);
     // Placing a job again would repeat its work.
@@ -151,19 +155,13 @@ fn observe_other(
 ) {
     let is_present =
         is_present && !failover::is_being_set_aside(draft.state(), &volume.spec.name, node);
-    if is_present == volume.found_on.contains(node) {
-        return;
-    }
-    if is_present && is_ahead && !loss::is_per_node(draft.state(), &volume.spec.name) {
+    let is_new = is_present && volume.copies.on(node).is_none();
+    if is_new && is_ahead && !loss::is_per_node(draft.state(), &volume.spec.name) {
         return adopt(draft, volume, node);
     }
-    let mut volume = volume.clone();
-    if is_present {
-        volume.found_on.insert(node.clone());
-    } else {
-        volume.forget_unused_copy(node);
+    if is_new || !is_present && volume.copies.is_unused_on(node) {
+        change_copies(draft, volume, |copies| copies.observe(node, is_present));
     }
-    draft.push(Change::SetVolume(Arc::new(volume)));
 }
 
 fn unassign_users(draft: &mut Draft<'_>, volume: &str, stays: impl Fn(&State, &Task) -> bool) {

@@ -17,7 +17,9 @@ use wharfie_model::service::Service;
 use wharfie_model::task::{DesiredState, Task, TaskState, TaskStatus};
 use wharfie_model::volume::Volume;
 
-use super::{held_by, host_paths, keeps_anonymous_volumes, requirements, standalone};
+use super::{
+    change_copies, held_by, host_paths, keeps_anonymous_volumes, requirements, standalone,
+};
 use crate::assignment::spec_of;
 use crate::reconcile::{allocate, own_volumes};
 use crate::state::{Change, Draft, State, is_on_node};
@@ -26,7 +28,7 @@ use crate::state::{Change, Draft, State, is_on_node};
 pub fn on_node(state: &State, node: &NodeId) -> BTreeSet<Data> {
     let volumes = (state.volumes.values())
         .filter(|volume| {
-            !volume.removing && !volume.spec.is_for_bind && volume.nodes().any(|home| home == node)
+            !volume.removing && !volume.spec.is_for_bind && volume.copies.is_in_use_on(node)
         })
         .map(|volume| volume_data(volume));
     let paths = (state.data.values())
@@ -43,7 +45,7 @@ pub fn on_node(state: &State, node: &NodeId) -> BTreeSet<Data> {
 /// Returns all lost data.
 pub fn lost(state: &State) -> Vec<Data> {
     let volumes = (state.volumes.values())
-        .filter(|volume| volume.lost_on.is_some())
+        .filter(|volume| volume.copies.is_lost())
         .map(|volume| volume_data(volume));
     let others = (state.data.values())
         .filter(|record| matches!(record.location, Location::Lost(_)))
@@ -55,7 +57,7 @@ pub fn lost(state: &State) -> Vec<Data> {
 pub(crate) fn lose_node(draft: &mut Draft<'_>, node: &Node, survives: impl Fn(&Data) -> bool) {
     let state = draft.state().clone();
     for volume in state.volumes.values() {
-        if volume.nodes().any(|home| *home == node.id) && !survives(&volume_data(volume)) {
+        if volume.copies.is_in_use_on(&node.id) && !survives(&volume_data(volume)) {
             lose_volume(draft, volume, node);
         }
     }
@@ -85,19 +87,34 @@ pub(crate) fn lose_volume(draft: &mut Draft<'_>, volume: &Volume, node: &Node) {
     if volume.spec.set_aside_from.is_some() || volume.spec.is_for_bind {
         return draft.push(Change::RemoveVolume(volume.spec.name.clone()));
     }
-    let is_lost = volume.node.as_ref() == Some(&node.id)
-        && !volume.removing
-        && !has_no_home(draft.state(), volume);
     let mut volume = volume.clone();
-    volume.remove_node(&node.id);
-    if is_lost {
-        volume.lost_on = Some(node.name().to_owned());
-        // The copy that a move has not deleted yet may be all that is left.
-        if let Some(former) = volume.moved_from.take() {
-            volume.keep_former_copy(former);
-        }
+    if volume.removing || has_no_home(draft.state(), &volume) {
+        volume.copies.forget(&node.id);
+    } else {
+        volume.copies.lose(&node.id, node.name());
     }
     draft.push(Change::SetVolume(Arc::new(volume)));
+}
+
+/// Forgets the copies of volumes on removed nodes. The removal itself has marked their data as lost.
+pub(in crate::reconcile) fn forget_removed_nodes(draft: &mut Draft<'_>) {
+    let state = draft.state();
+    let stale = state.volumes.values().filter_map(|volume| {
+        let nodes = volume.copies.iter().map(|(node, _)| node);
+        let removed = Vec::from_iter(
+            nodes
+                .filter(|node| !state.nodes.contains_key(*node))
+                .cloned(),
+        );
+        (!removed.is_empty()).then(|| (volume.clone(), removed))
+    });
+    for (volume, removed) in Vec::from_iter(stale) {
+        change_copies(draft, &volume, |copies| {
+            for node in &removed {
+                copies.forget(node);
+            }
+        });
+    }
 }
 
 /// Marks the anonymous volumes of a container as lost, if a successor would need them.
@@ -234,7 +251,7 @@ pub(crate) fn is_per_node(state: &State, volume: &str) -> bool {
 
 /// Returns whether nothing depends on the copy of one particular node.
 pub(super) fn has_no_home(state: &State, volume: &Volume) -> bool {
-    volume.is_global_only && is_per_node(state, &volume.spec.name)
+    volume.copies.is_global_only() && is_per_node(state, &volume.spec.name)
 }
 
 fn volume_data(volume: &Volume) -> Data {

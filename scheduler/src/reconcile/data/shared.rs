@@ -7,27 +7,24 @@ use std::sync::Arc;
 
 use wharfie_model::container::{Mount, MountSource};
 use wharfie_model::content_template::{self, is_template};
+use wharfie_model::copies::Copies;
 use wharfie_model::data::Data;
 use wharfie_model::node::NodeStatus;
 use wharfie_model::service::{ServiceMode, ServiceSpec, UpdateOrder};
 use wharfie_model::task::{DesiredState, Task, TaskState};
 
 use super::standalone::NO_STACK;
-use super::{host_paths, sharing, volume_sources};
+use super::{change_copies, host_paths, sharing, volume_sources};
 use crate::assignment::{container_data, spec_of};
 use crate::reconcile::{gate, own_volumes, slot, volume_copies};
-use crate::state::{Change, Draft, State};
+use crate::state::{Draft, State};
 
 /// Detaches shared volumes from their nodes. An earlier definition has bound them.
 pub(in crate::reconcile) fn release_nodes(draft: &mut Draft<'_>) {
     let volumes = draft.state().volumes.values();
-    let bound = volumes.filter(|it| {
-        it.spec.is_shared()
-            && (it.nodes().next().is_some() || it.lost_on.is_some() || !it.candidates.is_empty())
-    });
-    for mut volume in Vec::from_iter(bound.cloned()) {
-        Arc::make_mut(&mut volume).release_nodes();
-        draft.push(Change::SetVolume(volume));
+    let shared = volumes.filter(|volume| volume.spec.is_shared());
+    for volume in Vec::from_iter(shared.cloned()) {
+        change_copies(draft, &volume, Copies::share);
     }
 }
 
@@ -37,28 +34,24 @@ pub(in crate::reconcile) fn release_nodes(draft: &mut Draft<'_>) {
 /// For a plugin's volume, one node must be left to tell the plugin. A node that has been told to remove it is never
 /// forgotten, since it could later remove a new volume with the same name.
 pub(in crate::reconcile) fn skip_down_nodes(draft: &mut Draft<'_>) {
-    let volumes = draft
-        .state()
-        .volumes
-        .values()
-        .filter(|it| !it.mounted_on.is_empty());
-    for mut volume in Vec::from_iter(volumes.cloned()) {
-        let (state, mut nodes) = (draft.state(), volume.mounted_on.clone());
+    let volumes = draft.state().volumes.values();
+    let mounted = volumes.filter(|volume| volume.copies.mount_points().next().is_some());
+    for volume in Vec::from_iter(mounted.cloned()) {
+        let state = draft.state();
         let uses_it = |task: &Arc<Task>| {
             slot::is_live(task) && volume_copies::mounts(state, task, &volume.spec.name)
         };
-        nodes.retain(|id| {
-            state
-                .nodes
-                .get(id)
-                .is_some_and(|it| it.status != NodeStatus::Down)
+        let (kept, skipped): (Vec<_>, Vec<_>) = volume.copies.mount_points().partition(|id| {
+            let node = state.nodes.get(*id);
+            node.is_some_and(|node| node.status != NodeStatus::Down)
                 || state.node_tasks(id).any(uses_it)
         });
-        if nodes != volume.mounted_on
-            && (volume.spec.plugin().is_none() || !nodes.is_empty() && !volume.removing)
-        {
-            Arc::make_mut(&mut volume).mounted_on = nodes;
-            draft.push(Change::SetVolume(volume));
+        if volume.spec.plugin().is_none() || !kept.is_empty() && !volume.removing {
+            change_copies(draft, &volume, |copies| {
+                for node in skipped {
+                    copies.forget(node);
+                }
+            });
         }
     }
 }

@@ -102,7 +102,7 @@ fn fixed_nodes(state: &State, stack: &str, own: &ServiceSpec, data: &Data) -> BT
 /// template stands for data that a single container has.
 fn has_no_node(state: &State, data: &Data) -> bool {
     match data {
-        Data::Volume { name } => (state.volumes.get(name)).is_some_and(|it| it.node.is_none()),
+        Data::Volume { name } => (state.volumes.get(name)).is_some_and(|it| it.node().is_none()),
         Data::HostPath { stack, path } => {
             let location = host_paths::location(state, stack, path);
             !is_template(path) && matches!(location, None | Some(Location::AnyOf(_)))

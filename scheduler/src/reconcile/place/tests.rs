@@ -188,7 +188,7 @@ fn spreads_containers_and_follows_volumes() {
     let state = world.plane.state();
     let on = |name: &str| state.node_tasks(&NodeId::new(name)).count();
     assert_eq!((on("n1") + on("n2"), on("n1").abs_diff(on("n2"))), (5, 1));
-    let home = state.volumes["shop_data"].node.clone();
+    let home = state.volumes["shop_data"].node().cloned();
     let db = state.service_named("shop", "db").unwrap().id.clone();
     assert_eq!(state.service_tasks(&db).next().unwrap().node, home);
 }

@@ -171,7 +171,7 @@ fn a_renamed_project_takes_over_a_volume_once_its_owner_is_down() {
     );
     down(&mut fleet, "old", Volumes::Keep);
     up(&mut fleet, with_snapshots("new", "v1"), &[]).unwrap();
-    change_volume(&mut fleet, |it| it.is_created = true);
+    change_volume(&mut fleet, |volume| volume.copies.confirm());
     let (update, options) = (with_snapshots("new", "v2"), DeployOptions::default());
     assert_eq!(
         before_update::due(&fleet.state, &update, &options).unwrap(),
@@ -208,7 +208,7 @@ fn an_external_volume_has_backups_while_a_stack_asks_for_them() {
 fn an_automatic_restore_does_not_take_a_snapshot_that_was_late() {
     for (age, is_allowed) in [(HOUR * 2, true), (HOUR * 3, false)] {
         let mut fleet = restorable();
-        let (taken, node) = (fleet.now, volume(&fleet).node.clone().unwrap());
+        let (taken, node) = (fleet.now, volume(&fleet).node().cloned().unwrap());
         fleet.node("n2", |it| it.role = Role::Manager);
         fleet.now = taken.plus(age);
         let plan = plan::without_node(&fleet.state, "shop", node.as_str(), fleet.now).unwrap();
@@ -232,7 +232,7 @@ fn only_a_node_that_is_down_is_to_be_fenced() {
     let (mut fleet, volumes) = (restorable(), ["shop_data".to_owned()]);
     let refusal = |fleet: &Fleet| format!("{:?}", failover::check_fenced(&fleet.state, &volumes));
     assert!(refusal(&fleet).contains("has become available"));
-    let node = volume(&fleet).node.clone().unwrap();
+    let node = volume(&fleet).node().cloned().unwrap();
     fleet.down(node.as_str());
     assert!(refusal(&fleet).contains("wharfie node fence"));
 }
@@ -245,7 +245,7 @@ fn a_restore_is_reported_until_the_former_data_is_removed() {
         Vec::from_iter(all.into_iter().map(|it| it.key))
     };
     let mut fleet = restorable();
-    let node = volume(&fleet).node.clone().unwrap().to_string();
+    let node = volume(&fleet).node().unwrap().to_string();
     fleet.down(&node);
     fleet.command(Command::FenceNode { node }).unwrap();
     assert!(urgent(&fleet).is_empty());

@@ -1030,7 +1030,10 @@ fn a_restored_cluster_trusts_the_volumes_that_its_workers_report() {
             reports_volumes(&mut fleet, node, volumes);
         }
         assert_eq!(fleet.shown(), "n1: | n2: db.1 | n3:");
-        assert_eq!(fleet.state.volumes["later"].node, Some(NodeId::new("n2")));
+        assert_eq!(
+            fleet.state.volumes["later"].node(),
+            Some(&NodeId::new("n2"))
+        );
     }
 }
 
@@ -1153,7 +1156,11 @@ fn a_failed_move_does_not_delete_a_copy_that_was_there_before() {
         let (volume, copy) = ("shop_data".to_owned(), "c1".to_owned());
         run(&mut fleet, Command::CopyVolume { volume, copy, step }).unwrap();
     }
-    assert!(fleet.state.volumes["shop_data"].obsolete_on.is_empty());
+    assert!(
+        fleet.state.volumes["shop_data"]
+            .copies
+            .is_unused_on(&NodeId::new("n2"))
+    );
 }
 
 #[test]

@@ -227,7 +227,7 @@ fn act(fleet: &mut Fleet, action: Action, image: &str, settings: &str) {
         Action::Move(slot, node) => {
             // A copy to the volume's own node would be a restore.
             let volume = fleet.state.volumes.get(&format!("shop_data{slot}"));
-            if volume.is_some_and(|it| it.node != Some(NodeId::new(node))) {
+            if volume.is_some_and(|it| it.node() != Some(&NodeId::new(node))) {
                 drop(fleet.command(begin_move(slot, node)));
             }
         }

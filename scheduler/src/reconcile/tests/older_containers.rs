@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use wharfie_model::copies::CopyKind;
 use wharfie_model::id::NodeId;
 use wharfie_model::node::Availability;
 use wharfie_model::task::{TaskState, TaskStatus};
@@ -182,7 +183,11 @@ fn the_source_of_a_move_can_be_adopted_if_the_destination_is_lost() {
     }
     fleet.settle();
     assert_eq!(fleet.shown(), "n1: db.1");
-    assert!(fleet.state.volumes["shop_data"].obsolete_on.is_empty());
+    assert!(
+        !fleet.state.volumes["shop_data"]
+            .copies
+            .any(|kind| kind == CopyKind::Obsolete)
+    );
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use wharfie_model::copies::CopyKind;
 use wharfie_model::id::{ContainerId, NodeId};
 use wharfie_model::node::Availability;
 use wharfie_model::task::{Task, TaskState};
@@ -25,7 +26,7 @@ const VOLUME: &str = "shop_data";
 fn fleet() -> (Fleet, NodeId, NodeId) {
     let mut fleet = Fleet::new("n1\nn2");
     fleet.up("db v1 volume data\nweb v1");
-    let home = fleet.state.volumes[VOLUME].node.clone().unwrap();
+    let home = fleet.state.volumes[VOLUME].node().cloned().unwrap();
     let other = match home.as_str() {
         "n1" => NodeId::new("n2"),
         _ => NodeId::new("n1"),
@@ -49,6 +50,11 @@ fn node_of_db(fleet: &Fleet) -> Option<NodeId> {
     let users = users(&fleet.state, VOLUME);
     let running = users.iter().find(|task| slot::is_serving(task))?;
     running.node.clone()
+}
+
+fn obsolete(fleet: &Fleet) -> Vec<&NodeId> {
+    let copies = &fleet.state.volumes[VOLUME].copies;
+    copies.nodes(|kind| kind == CopyKind::Obsolete).collect()
 }
 
 fn volume_deleted(fleet: &mut Fleet, node: &NodeId) {
@@ -77,7 +83,7 @@ fn containers_stop_for_a_backup_and_start_afterwards() {
     step(&mut fleet, CopyStep::Abort).unwrap();
     assert_eq!(node_of_db(&fleet), Some(home));
     assert_eq!(fleet.state.container(&container).unwrap().slot, 1);
-    assert!(fleet.state.volumes[VOLUME].obsolete_on.is_empty());
+    assert!(obsolete(&fleet).is_empty());
 }
 
 #[test]
@@ -85,15 +91,15 @@ fn containers_follow_a_moved_volume_and_the_old_copy_is_deleted() {
     let (mut fleet, home, other) = fleet();
     let to = Some(other.clone());
     step(&mut fleet, CopyStep::Begin { to }).unwrap();
-    assert_eq!(fleet.state.volumes[VOLUME].node, Some(home.clone()));
+    assert_eq!(fleet.state.volumes[VOLUME].node(), Some(&home));
     step(&mut fleet, CopyStep::Finish([].into())).unwrap();
     assert_eq!(node_of_db(&fleet), Some(other.clone()));
     let volume = &fleet.state.volumes[VOLUME];
-    assert_eq!(volume.node, Some(other));
-    assert_eq!(volume.obsolete_on, [home.clone()].into());
+    assert_eq!(volume.node(), Some(&other));
+    assert_eq!(obsolete(&fleet), [&home]);
     volume_deleted(&mut fleet, &home);
     let volume = &fleet.state.volumes[VOLUME];
-    assert_eq!(volume.nodes_with_copies().count(), 1);
+    assert_eq!(volume.copies.managed().count(), 1);
 }
 
 #[test]
@@ -105,14 +111,14 @@ fn the_old_copy_stays_while_the_containers_are_unplaced() {
     step(&mut fleet, CopyStep::Finish([].into())).unwrap();
     assert_eq!(node_of_db(&fleet), None);
     let volume = &fleet.state.volumes[VOLUME];
-    assert_eq!(volume.moved_from, Some(home.clone()));
-    assert!(volume.obsolete_on.is_empty());
+    assert_eq!(volume.copies.on(&home), Some(CopyKind::Predecessor));
+    assert!(obsolete(&fleet).is_empty());
     fleet.node(other.as_str(), |node| {
         node.availability = Availability::Active;
     });
     fleet.settle();
     assert_eq!(node_of_db(&fleet), Some(other));
-    assert_eq!(fleet.state.volumes[VOLUME].obsolete_on, [home].into());
+    assert_eq!(obsolete(&fleet), [&home]);
 }
 
 #[test]
@@ -125,7 +131,7 @@ fn a_move_fails_and_keeps_the_data_if_its_destination_is_removed() {
     step(&mut fleet, CopyStep::Finish([].into())).unwrap_err();
     fleet.settle();
     assert_eq!(node_of_db(&fleet), Some(home.clone()));
-    let copies = Vec::from_iter(fleet.state.volumes[VOLUME].nodes_with_copies());
+    let copies = Vec::from_iter(fleet.state.volumes[VOLUME].copies.managed());
     assert_eq!(copies, [&home]);
 }
 
@@ -145,7 +151,7 @@ fn a_volume_that_is_removed_during_or_after_a_move_is_deleted_on_both_nodes() {
         fleet.change(|_| vec![Change::SetVolume(volume)]);
         fleet.settle();
         let unused = if is_finished { home } else { other };
-        assert_eq!(fleet.state.volumes[VOLUME].obsolete_on, [unused].into());
+        assert_eq!(obsolete(&fleet), [&unused]);
     }
 }
 
@@ -162,12 +168,30 @@ fn a_copy_that_is_not_renewed_fails_and_is_deleted() {
     fleet.run(2);
     assert_eq!(node_of_db(&fleet), Some(home.clone()));
     let volume = &fleet.state.volumes[VOLUME];
-    assert_eq!(volume.node, Some(home));
-    assert_eq!(volume.obsolete_on, [other.clone()].into());
+    assert_eq!(volume.node(), Some(&home));
+    assert_eq!(obsolete(&fleet), [&other]);
     let late = step(&mut fleet, CopyStep::Finish([].into()));
     assert!(matches!(late, Err(CommandError::CopyExpired { .. })));
     let again = step(&mut fleet, CopyStep::Begin { to: Some(other) });
     assert!(matches!(again, Err(CommandError::VolumeNotCopied { .. })));
+}
+
+#[test]
+fn a_global_service_waits_until_its_node_has_deleted_an_unfinished_copy() {
+    let (mut fleet, _, other) = fleet();
+    let to = Some(other.clone());
+    step(&mut fleet, CopyStep::Begin { to }).unwrap();
+    step(&mut fleet, CopyStep::Abort).unwrap();
+    fleet.up("db v1 volume data\nweb v1\nlog v1 global volume data");
+    assert_eq!(
+        fleet.serving("log").split(' ').count(),
+        1,
+        "{}",
+        fleet.shown()
+    );
+    volume_deleted(&mut fleet, &other);
+    assert_eq!(fleet.serving("log"), "1:v1 2:v1");
+    assert!(fleet.state.volumes[VOLUME].copies.is_own_on(&other));
 }
 
 #[test]
@@ -196,7 +220,7 @@ fn a_volume_without_its_data_is_removed_again() {
     assert!(fleet.state.volumes.is_empty());
     step(&mut fleet, CopyStep::Begin { to }).unwrap();
     step(&mut fleet, CopyStep::Finish([].into())).unwrap();
-    assert_eq!(fleet.state.volumes[VOLUME].node, Some(node.clone()));
+    assert_eq!(fleet.state.volumes[VOLUME].node(), Some(&node));
     // The next copy fails, and the volume stays.
     step(&mut fleet, CopyStep::Begin { to: Some(node) }).unwrap();
     step(&mut fleet, CopyStep::Abort).unwrap();
@@ -500,7 +524,7 @@ fn the_volumes_of_a_copy_are_renewed_and_ended_together() {
                 .state
                 .volumes
                 .values()
-                .all(|volume| volume.node == node)
+                .all(|volume| volume.node() == node.as_ref())
         );
     }
 }

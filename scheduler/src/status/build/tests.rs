@@ -2,7 +2,6 @@ use std::sync::Arc;
 
 use wharfie_model::container::{Mount, MountSource};
 use wharfie_model::id::NodeId;
-use wharfie_model::lease::Leases;
 use wharfie_model::node::Node;
 use wharfie_model::rollout::Rollout;
 use wharfie_model::service::{
@@ -227,32 +226,12 @@ fn a_container_with_data_waits_for_its_node() {
         let mut service = (**service).clone();
         service.spec = Arc::new(spec);
         service.versions.clear();
-        let volume = Volume {
-            spec: VolumeSpec {
-                name: "data".into(),
-                ..VolumeSpec::default()
-            },
-            stack: Some("shop".into()),
-            node: Some(NodeId::new("lost")),
-            candidates: [].into(),
-            also_on: BTreeSet::new(),
-            unwritten_on: BTreeSet::new(),
-            mounted_on: BTreeSet::new(),
-            backups: None,
-            is_global_only: false,
-            is_anonymous: false,
-            is_created: false,
-            lost_on: None,
-            replaced_loss_at: None,
-            found_on: BTreeSet::new(),
-            former_nodes: BTreeSet::new(),
-            copy: None,
-            moved_from: None,
-            obsolete_on: BTreeSet::new(),
-            leases: Leases::default(),
-            removing: false,
-            created_at: Timestamp::EPOCH,
+        let spec = VolumeSpec {
+            name: "data".into(),
+            ..VolumeSpec::default()
         };
+        let mut volume = Volume::new(spec, Some("shop".into()), Timestamp::EPOCH);
+        volume.copies.place(&NodeId::new("lost"), Timestamp::EPOCH);
         let changes = vec![
             Change::SetService(Arc::new(service)),
             Change::SetVolume(Arc::new(volume)),

@@ -434,7 +434,7 @@ fn refusal(state: &State, task: &Task) -> Option<EngineError> {
         return None;
     }
     let elsewhere = service.spec.container.named_volumes().find_map(|name| {
-        let home = state.volumes.get(name)?.node.as_ref()?;
+        let home = state.volumes.get(name)?.node()?;
         let home = (state.nodes.get(home)).filter(|_| task.node.as_ref() != Some(home))?;
         Some(format!(
             "volume {name} is on node {}: use `wharfie run` with a service that mounts it, or `wharfie volume backup`",

@@ -15,6 +15,7 @@ use wharfie_api_types::docker::usage::{
 use wharfie_api_types::x::container::FreezerState;
 use wharfie_api_types::x::event::EventType;
 use wharfie_image::{ContainerUse, Image, ImageId, Prune};
+use wharfie_model::copies::CopyKind;
 use wharfie_model::id::NodeId;
 use wharfie_model::network::Network;
 use wharfie_model::task::DesiredState;
@@ -198,7 +199,9 @@ async fn unused_volumes(
     let mut rows = vol::all(context, &state).await?;
     let is_local = |name: &String| {
         state.volumes.get(name).is_none_or(|volume| {
-            let mut nodes = volume.nodes().chain(&volume.former_nodes);
+            let mut nodes = volume
+                .copies
+                .nodes(|kind| kind.is_in_use() || kind == CopyKind::Former);
             nodes.all(|node| *node == context.node)
         })
     };

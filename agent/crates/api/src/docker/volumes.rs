@@ -203,7 +203,7 @@ fn status(state: &State, name: &str) -> Option<VolumeStatus> {
             .verified
             .map(|it| time_format::rfc3339_seconds(it.at)),
         is_late: backups::is_late(volume, wall_time()),
-        is_lost: volume.lost_on.is_some(),
+        is_lost: volume.copies.is_lost(),
     })
 }
 

@@ -198,7 +198,7 @@ pub(super) async fn create(
         let all = state
             .volumes
             .values()
-            .filter(|it| it.spec.backup.is_some() && it.node.is_some());
+            .filter(|it| it.spec.backup.is_some() && it.node().is_some());
         volumes.extend(all.map(|it| it.spec.name.clone()));
     }
     volumes

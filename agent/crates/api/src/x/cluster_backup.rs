@@ -25,6 +25,7 @@ use wharfie_archive::unpack::unpack_exactly;
 use wharfie_backup::format::{self, BackupError, Manifest};
 use wharfie_cluster::ClusterBackup;
 use wharfie_image::{Progress, SaveOptions};
+use wharfie_model::copies::CopyKind;
 use wharfie_model::data::Data;
 use wharfie_model::node::{Node, Role};
 use wharfie_model::sha256::Sha256;
@@ -92,7 +93,7 @@ pub(crate) fn omitted_data(state: &State) -> BTreeSet<String> {
     let included = volumes_with_data(state);
     let describe = |node: &Node, data: Data| match &data {
         Data::Volume { name } if included.contains(name) => {
-            let is_included = state.volumes.get(name)?.node.as_ref() == Some(&node.id);
+            let is_included = state.volumes.get(name)?.node() == Some(&node.id);
             (!is_included).then(|| format!("the data of {data} on node {}", node.name()))
         }
         Data::Volume { .. } | Data::HostPath { .. } | Data::AnonymousVolumes { .. } => {
@@ -221,7 +222,7 @@ fn to_json(value: &impl Serialize) -> Result<Vec<u8>, EngineError> {
 /// their node.
 fn volumes_with_data(state: &State) -> Vec<String> {
     let volumes = state.volumes.values().filter(|volume| {
-        volume.node.is_some()
+        volume.node().is_some()
             && !volume.removing
             && volume.spec.is_plain()
             && volume.spec.set_aside_from.is_none()
@@ -297,7 +298,7 @@ fn describe(backup: &ClusterBackup) -> Restored {
         lost: Vec::new(),
         emptied: (state.volumes.values())
             .filter(|volume| {
-                !volume.also_on.is_empty() && volume.nodes().any(|node| *node == backup.node)
+                volume.copies.any(CopyKind::is_own) && volume.copies.is_in_use_on(&backup.node)
             })
             .map(|volume| volume.spec.name.clone())
             .filter(|name| !volumes.contains(name))

@@ -227,7 +227,7 @@ fn home<'a>(state: &'a State, name: &str) -> Result<&'a NodeId, EngineError> {
     if volume.spec.is_shared() {
         return reader_of_shared(state, volume);
     }
-    volume.node.as_ref().ok_or_else(|| no_data(volume))
+    volume.node().ok_or_else(|| no_data(volume))
 }
 
 /// Returns a node that can read a shared volume while all of its writers are quiesced.
@@ -241,7 +241,7 @@ fn reader_of_shared<'a>(state: &State, volume: &'a Volume) -> Result<&'a NodeId,
             .is_some_and(|it| it.status == NodeStatus::Ready)
             && writers.iter().all(|it| it.node.as_ref() == Some(id))
     };
-    volume.mounted_on.iter().find(suits).ok_or_else(|| {
+    volume.copies.mount_points().find(suits).ok_or_else(|| {
         EngineError::Conflict(format!("volume {name} is shared, and no single node has all of its writers: copy its files on the storage"))
     })
 }
@@ -271,10 +271,7 @@ pub(super) async fn restore(
     volumes::check_name(name)?;
     super::restored_workers::wait_for_restored_workers(context).await?;
     let state = context.state();
-    let home = state
-        .volumes
-        .get(name)
-        .and_then(|volume| volume.node.as_ref());
+    let home = state.volumes.get(name).and_then(|volume| volume.node());
     let node = &(home.cloned())
         .unwrap_or_else(|| volume_copies::restore_target(&state, name, &context.node));
     wait_for_cleanup(context, name, node).await;
@@ -343,7 +340,7 @@ pub(super) fn node_id(context: &Context, name: &str) -> Result<NodeId, EngineErr
 
 /// Rejects a global service's volume, because one node's data would be mistaken for all of it.
 fn check_single_copy(state: &State, name: &str) -> Result<(), EngineError> {
-    if (state.volumes.get(name)).is_none_or(|volume| !volume.has_several_copies()) {
+    if (state.volumes.get(name)).is_none_or(|volume| !volume.copies.has_several()) {
         return Ok(());
     }
     Err(EngineError::Hinted {
@@ -357,7 +354,7 @@ fn check_single_copy(state: &State, name: &str) -> Result<(), EngineError> {
 
 fn no_data(volume: &Volume) -> EngineError {
     let name = &volume.spec.name;
-    EngineError::Conflict(match &volume.lost_on {
+    EngineError::Conflict(match volume.copies.lost_on() {
         Some(node) => format!("the data of volume {name} was lost on node {node}"),
         None => format!("volume {name} has no data yet: no container has used it"),
     })
@@ -368,7 +365,7 @@ fn no_data(volume: &Volume) -> EngineError {
 async fn wait_for_cleanup(context: &Context, name: &str, node: &NodeId) {
     let is_clean = wait_for_state(context, |state| {
         let volume = state.volumes.get(name);
-        let is_clean = volume.is_none_or(|volume| !volume.obsolete_on.contains(node));
+        let is_clean = volume.is_none_or(|volume| !volume.copies.is_obsolete_on(node));
         let responds = (state.nodes.get(node)).is_some_and(|node| node.status == NodeStatus::Ready);
         (is_clean || !responds).then_some(())
     });

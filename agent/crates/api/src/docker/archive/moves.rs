@@ -5,6 +5,7 @@
 
 use scheduler::reconcile::volume_copies;
 use scheduler::state::State;
+use wharfie_model::copies::CopyKind;
 use wharfie_model::task::Task;
 use wharfie_model::volume::Volume;
 
@@ -30,8 +31,8 @@ pub(crate) async fn unless_moving(
 
 fn check(task: &Task, before: &State, now: &State) -> Result<(), EngineError> {
     for (name, volume) in &now.volumes {
-        let earlier = before.volumes.get(name).and_then(|it| it.node.as_ref());
-        let has_moved = earlier.is_some() && earlier != volume.node.as_ref();
+        let earlier = before.volumes.get(name).and_then(|volume| volume.node());
+        let has_moved = earlier.is_some() && earlier != volume.node();
         if (has_moved || is_leaving(volume, task)) && volume_copies::mounts(before, task, name) {
             return Err(EngineError::Conflict(format!(
                 "container {} is moving to another node with volume {name}: copy the files again after the move",
@@ -45,7 +46,11 @@ fn check(task: &Task, before: &State, now: &State) -> Result<(), EngineError> {
 /// Returns whether the volume is being moved, or has moved ahead of the task. A container follows
 /// only after the last of its volumes.
 fn is_leaving(volume: &Volume, task: &Task) -> bool {
-    let has_old_copy = volume.moved_from.is_some() || !volume.obsolete_on.is_empty();
-    (volume.copy.as_ref()).is_some_and(|copy| copy.to.is_some() && copy.to != volume.node)
-        || has_old_copy && task.node != volume.node && !volume.has_several_copies()
+    let has_old_copy = volume
+        .copies
+        .any(|kind| matches!(kind, CopyKind::Predecessor | CopyKind::Obsolete));
+    volume
+        .copy_target()
+        .is_some_and(|to| volume.node() != Some(to))
+        || has_old_copy && task.node.as_ref() != volume.node() && !volume.copies.has_several()
 }

@@ -206,8 +206,8 @@ fn digest(state: &State) -> u64 {
         let status = it.backup_status();
         (
             &it.spec.name,
-            &it.node,
-            it.is_created,
+            it.node(),
+            it.copies.is_created(),
             status.series.as_nanos(),
             status.latest.is_some(),
             status.restored_at.map(Timestamp::as_nanos),

@@ -180,7 +180,7 @@ fn check(state: &State, request: &MoveRequest, node: &NodeId) -> Result<(), Engi
         };
         check_single_copy(state, name)?;
         let stranded = volume_copies::stranded(state, name, node);
-        if let Some(task) = stranded.filter(|_| volume.node.as_ref() != Some(node)) {
+        if let Some(task) = stranded.filter(|_| volume.node() != Some(node)) {
             let container = &task.name;
             return Err(EngineError::Hinted {
                 status: StatusCode::CONFLICT,
@@ -193,7 +193,7 @@ fn check(state: &State, request: &MoveRequest, node: &NodeId) -> Result<(), Engi
             });
         }
         let cut_off = volume_copies::cut_off_borrower(state, name, node);
-        if let Some(task) = cut_off.filter(|_| volume.node.as_ref() != Some(node)) {
+        if let Some(task) = cut_off.filter(|_| volume.node() != Some(node)) {
             let container = &task.name;
             return Err(EngineError::Hinted {
                 status: StatusCode::CONFLICT,
@@ -205,11 +205,11 @@ fn check(state: &State, request: &MoveRequest, node: &NodeId) -> Result<(), Engi
         }
         // The copy checks this too, but the containers of earlier volumes would have stopped by then.
         let obstacle = volume_copies::move_obstacle(state, name, node);
-        if let Some(reason) = obstacle.filter(|_| volume.node.as_ref() != Some(node)) {
+        if let Some(reason) = obstacle.filter(|_| volume.node() != Some(node)) {
             let text = format!("cannot move volume {name} to node {wanted}: {reason}");
             return Err(EngineError::Conflict(text));
         }
-        if volume.found_on.contains(node) && !overwrite {
+        if volume.copies.is_unused_on(node) && !overwrite {
             return Err(EngineError::Hinted {
                 status: StatusCode::CONFLICT,
                 message: format!(

@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use scheduler::state::{State, Table};
 use wharfie_model::assignment::{AssignedNetwork, AssignedTask, Assignment};
+use wharfie_model::copies::Copies;
 use wharfie_model::fencing::Autonomy;
 use wharfie_model::id::{ServiceId, TaskId};
 use wharfie_model::lease::Leases;
@@ -70,28 +71,11 @@ fn build(node: &Arc<Node>, assignment: &Assignment, statuses: &Statuses) -> Stat
         (assignment.networks.iter()).map(|assigned| (assigned.id.clone(), network(assigned))),
     );
     state.volumes = table(assignment.volumes.iter().map(|assigned| {
+        let stack = assigned.spec.labels.get(STACK_LABEL).cloned();
         let volume = Volume {
-            stack: assigned.spec.labels.get(STACK_LABEL).cloned(),
-            spec: assigned.spec.clone(),
-            node: Some(node.id.clone()),
-            candidates: [].into(),
-            also_on: BTreeSet::new(),
-            unwritten_on: BTreeSet::new(),
-            mounted_on: BTreeSet::new(),
-            backups: None,
-            is_global_only: false,
-            is_anonymous: false,
-            is_created: false,
-            lost_on: None,
-            replaced_loss_at: None,
-            found_on: BTreeSet::new(),
-            former_nodes: BTreeSet::new(),
-            copy: None,
-            moved_from: None,
-            obsolete_on: BTreeSet::new(),
-            leases: Leases::default(),
+            copies: Copies::expected_on(&node.id, Timestamp::EPOCH),
             removing: assigned.remove,
-            created_at: Timestamp::EPOCH,
+            ..Volume::new(assigned.spec.clone(), stack, Timestamp::EPOCH)
         };
         (assigned.spec.name.clone(), volume)
     }));

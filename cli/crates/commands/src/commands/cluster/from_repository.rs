@@ -192,7 +192,7 @@ fn select_volumes(
     until: Option<Timestamp>,
 ) -> BTreeMap<String, Result<Snapshot, ChoiceError>> {
     let volumes = (state.volumes.values())
-        .filter(|it| it.spec.backup.is_some() && (it.node.is_some() || it.lost_on.is_some()));
+        .filter(|it| it.spec.backup.is_some() && (it.node().is_some() || it.copies.is_lost()));
     let selected = volumes.map(|volume| {
         let name = &volume.spec.name;
         let status = BackupStatus {

@@ -91,7 +91,7 @@ impl Fetched {
         let check = || {
             let state = context.state();
             let has_changed = |name: &&String| {
-                state.volumes.get(*name).and_then(|it| it.node.as_ref())
+                state.volumes.get(*name).and_then(|it| it.node())
                     != overwritten.contains(name).then_some(&node)
             };
             volumes.iter().find(has_changed).map_or(Ok(()), |name| {

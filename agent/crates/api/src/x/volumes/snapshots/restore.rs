@@ -74,7 +74,7 @@ pub(in crate::x) async fn run(
         let homes = BTreeSet::from_iter(
             unavailable
                 .iter()
-                .filter_map(|name| state.volumes.get(name)?.node.clone()),
+                .filter_map(|name| state.volumes.get(name)?.node().cloned()),
         );
         for node in homes {
             context
@@ -176,7 +176,7 @@ fn place(
     }
     if let Some(node) = volume
         .filter(|it| !failover::is_unavailable(state, it))
-        .and_then(|it| it.node.as_ref())
+        .and_then(|it| it.node())
     {
         if request.fence || !request.overwrite && !request.preview {
             return Err(refusal(
@@ -199,7 +199,12 @@ fn place(
             &format!("{steps}."),
         ));
     }
-    let is_on_node = |name: &String| state.volumes.get(name).is_some_and(|it| it.node.is_some());
+    let is_on_node = |name: &String| {
+        state
+            .volumes
+            .get(name)
+            .is_some_and(|it| it.node().is_some())
+    };
     if let Some(other) = group.iter().find(|it| !all.contains(it) && is_on_node(it)) {
         let hint = "Restore both together. If it has no snapshot, remove its node with `wharfie node rm --force`, and run `wharfie volume discard`.";
         return Err(refusal(
@@ -229,7 +234,7 @@ fn note(before: &State, restored: &RestoredVolume) -> String {
     let former = before
         .volumes
         .get(volume)
-        .and_then(|it| before.nodes.get(it.node.as_ref()?));
+        .and_then(|it| before.nodes.get(it.node()?));
     match former.filter(|_| !restored.overwrites) {
         Some(former) => format!(
             "{done}. That was {} before node {} was found down, which keeps the later changes",
