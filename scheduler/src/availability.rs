@@ -21,7 +21,6 @@ use wharfie_model::task::{DesiredState, Task, TaskState, WaitsFor};
 use wharfie_model::time::Timestamp;
 
 use crate::reconcile::gate::{self, Gate};
-use crate::reconcile::place::unschedulable::is_refusal;
 use crate::reconcile::{place, restart, slot};
 use crate::state::State;
 use crate::why;
@@ -202,7 +201,7 @@ fn absence(
         if let Gate::Failed(reason) = gate::gate_of_task(state, service, task) {
             return Some(format!("{name} cannot start: {reason}"));
         }
-        if is_refusal(&status.reason) && !others.is_making_room {
+        if status.is_unschedulable() && !others.is_making_room {
             return Some(explain());
         }
     }

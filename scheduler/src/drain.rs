@@ -15,7 +15,6 @@ use wharfie_model::task::{DesiredState, Task, TaskState};
 
 pub use self::moves::VolumeMove;
 use crate::reconcile::disruption::{self, BudgetError};
-use crate::reconcile::place::unschedulable::is_refusal;
 use crate::reconcile::{rollout, slot};
 use crate::state::State;
 
@@ -77,7 +76,7 @@ pub fn of(state: &State, node: &Node) -> DrainStatus {
 }
 
 fn is_unplaced(task: &Task) -> bool {
-    task.status.state == TaskState::Pending && is_refusal(&task.status.reason)
+    task.status.state == TaskState::Pending && task.status.is_unschedulable()
 }
 
 /// Explains why a container is still there. `last` is the last task in its slot.

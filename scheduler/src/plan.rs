@@ -41,7 +41,6 @@ use crate::backups::{self, before_update, failover};
 use crate::control_plane::command::{Command, DeployOptions, Orphans, Reply};
 use crate::control_plane::{CommandError, execute, find_node, stop_first};
 use crate::reconcile::fencing;
-use crate::reconcile::place::unschedulable::is_refusal;
 use crate::reconcile::{data, disruption, rollout, slot};
 use crate::state::draft::{Draft, IdGenerator};
 use crate::state::{Change, State};
@@ -918,7 +917,7 @@ fn running<'a>(state: &'a State, service: &Service) -> BTreeMap<&'a ContainerId,
 
 /// Returns whether placement has rejected a container, for a reason that time does not resolve.
 fn is_refused(task: &Task) -> bool {
-    task.status.state < TaskState::Assigned && is_refusal(&task.status.reason)
+    task.status.state < TaskState::Assigned && task.status.is_unschedulable()
 }
 
 fn placement(state: &State, task: &Task) -> Placement {

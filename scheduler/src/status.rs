@@ -12,11 +12,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use wharfie_model::id::{ContainerId, TaskId};
+use wharfie_model::reason::ReasonCode;
 use wharfie_model::schedule::JobState;
 use wharfie_model::task::{DesiredState, Fault, Health, TaskState};
 use wharfie_model::time::Timestamp;
-
-use crate::reconcile::place::unschedulable::{is_refusal, is_waiting_for_copy};
 
 pub use build::{all, of};
 pub use canary::AnalysisStatus;
@@ -142,6 +141,9 @@ pub struct ContainerStatus {
     pub desired: DesiredState,
     pub at: Timestamp,
     pub reason: String,
+    /// The same reason, for decisions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason_code: Option<ReasonCode>,
     pub exit_code: Option<i32>,
     /// The kind of failure, if the node reports one.
     #[serde(default)]
@@ -149,6 +151,9 @@ pub struct ContainerStatus {
     /// Reason why its last start failed. The restart policy may still retry it.
     #[serde(default)]
     pub start_error: Option<String>,
+    /// The same error, for decisions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start_error_code: Option<ReasonCode>,
     /// Set if the container became unhealthy and has not recovered since:
     /// `unhealthy (probe 3/3: connection refused)`.
     #[serde(default)]
@@ -187,8 +192,8 @@ impl ContainerStatus {
     /// data ties it to.
     pub fn is_unplaced(&self) -> bool {
         self.state == TaskState::Pending
-            && (self.node.is_none() || is_refusal(&self.reason))
-            && !is_waiting_for_copy(&self.reason)
+            && (self.node.is_none() || self.reason_code == Some(ReasonCode::Unschedulable))
+            && self.reason_code != Some(ReasonCode::VolumeBeingCopied)
     }
 }
 

@@ -310,6 +310,7 @@ impl MachineState {
             started_at: Some(started_at),
             finished_at: now,
             error: None,
+            error_code: None,
         };
         container.phase = ContainerPhase::Ended(exit.clone());
         container.exit = None;

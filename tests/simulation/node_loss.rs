@@ -141,7 +141,7 @@ fn is_paused_by_fault(state: &State, service: &Service) -> bool {
         && (has_failed
             || ["unresponsive", "was lost on node"]
                 .iter()
-                .any(|it| service.rollout.reason.contains(it)))
+                .any(|it| service.rollout.reason.to_string().contains(it)))
 }
 
 /// Removes lost nodes from the cluster one by one, and discards their data.

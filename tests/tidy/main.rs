@@ -5,6 +5,7 @@
 mod cycles;
 mod guarantees;
 mod imports;
+mod messages;
 
 use std::fs;
 use std::path::{Path, PathBuf};

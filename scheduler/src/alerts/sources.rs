@@ -1,7 +1,7 @@
 //! Alerts for Git sources that have stopped deploying. Nobody watches a terminal for those.
 
 use wharfie_model::alert::Alert;
-use wharfie_model::source::{PAUSED_DURING_ROLLOUT, Source, short_commit};
+use wharfie_model::source::{Source, short_commit};
 
 use super::alert;
 use crate::control_plane::history;
@@ -26,10 +26,7 @@ fn unreadable(source: &Source) -> Option<Alert> {
 
 fn failed_commit(state: &State, source: &Source, updates: &[Alert]) -> Option<Alert> {
     let (name, last) = (&source.name, source.status.last.as_ref()?);
-    let error = last
-        .error
-        .as_ref()
-        .filter(|error| *error != PAUSED_DURING_ROLLOUT)?;
+    let error = last.error.as_ref().filter(|_| !last.was_paused)?;
     let newest = history::deployments(state, name).last();
     let is_reported = newest.is_some_and(|it| it.commit.as_ref() == Some(&last.commit))
         && updates.iter().any(|it| it.key == format!("update/{name}"));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use wharfie_model::alert::Alert;
 use wharfie_model::deployment::{Deployment, DeploymentOutcome};
-use wharfie_model::rollout::{PAUSED_BY_USER, RolloutPhase};
+use wharfie_model::rollout::{RolloutPhase, RolloutReason};
 
 use super::alert;
 use crate::control_plane::history;
@@ -29,8 +29,9 @@ fn last_failure(state: &State, deployments: &[&Deployment]) -> Option<Alert> {
     for deployment in deployments.iter().rev() {
         match history::outcome(state, deployment) {
             DeploymentOutcome::Completed => return None,
-            DeploymentOutcome::InProgress | DeploymentOutcome::Superseded => {}
-            DeploymentOutcome::Failed(reason) if reason.ends_with(PAUSED_BY_USER) => {}
+            DeploymentOutcome::InProgress
+            | DeploymentOutcome::Superseded
+            | DeploymentOutcome::Canceled(_) => {}
             DeploymentOutcome::Failed(reason) => {
                 return Some(Alert {
                     occurred_at: Some(deployment.at),
@@ -49,7 +50,7 @@ fn still_paused(state: &State, stack: &str) -> Option<Alert> {
         matches!(
             rollout.phase,
             RolloutPhase::Paused | RolloutPhase::RollbackPaused
-        ) && rollout.reason != PAUSED_BY_USER
+        ) && rollout.reason != RolloutReason::PausedByUser
     })?;
     let reason = format!("{}: {}", service.spec.name, service.rollout.reason);
     Some(failure(stack, &reason))

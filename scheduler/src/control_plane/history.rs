@@ -69,7 +69,11 @@ pub fn outcome(state: &State, deployment: &Deployment) -> DeploymentOutcome {
             RolloutPhase::RolledBack if deployment.cause != DeploymentCause::Up => {}
             RolloutPhase::Paused | RolloutPhase::RollbackPaused | RolloutPhase::RolledBack => {
                 let reason = format!("{}: {}", service.spec.name, rollout.reason);
-                return DeploymentOutcome::Failed(reason);
+                return if rollout.reason.is_request() {
+                    DeploymentOutcome::Canceled(reason)
+                } else {
+                    DeploymentOutcome::Failed(reason)
+                };
             }
             // A rollback does not start a stopped service, so there is nothing to wait for.
             RolloutPhase::Deploying | RolloutPhase::Updating | RolloutPhase::RollingBack

@@ -8,7 +8,7 @@ use wharfie_model::dependency::{self, DependencyGraph};
 use wharfie_model::deployment::DeploymentCause;
 use wharfie_model::id::ContainerId;
 use wharfie_model::pre_start;
-use wharfie_model::rollout::{PAUSED_BY_USER, RolloutPhase};
+use wharfie_model::rollout::{RolloutPhase, RolloutReason};
 use wharfie_model::schedule::{Overlap, RunCause, WaitingRun};
 use wharfie_model::service::{RollingRestart, Service};
 use wharfie_model::stack::StackRemoval;
@@ -340,7 +340,7 @@ fn resume_migration(draft: &mut Draft<'_>, service: &Service, scope: RerunScope)
         && (state.service_tasks(&service.id)).all(|task| task.version == service.version);
     // A resumed update would ignore the earlier failure of a dependency's update.
     if !(has_only_failed || migrations::has_paused_update(state, service))
-        || service.rollout.reason == PAUSED_BY_USER
+        || service.rollout.reason == RolloutReason::PausedByUser
         || wave::failure(state, service).is_some()
     {
         return;
@@ -780,7 +780,7 @@ pub(super) fn roll_back(
         if phase == RolloutPhase::RollingBack || !is_meant || follows_service {
             continue;
         }
-        let reason = "requested by the user".to_owned();
+        let reason = RolloutReason::RolledBackByUser;
         let Some(back) = service.rolled_back(reason, draft.phase_start()) else {
             return Err(CommandError::NothingToRollBackTo {
                 service: service.spec.name.clone(),
@@ -884,7 +884,7 @@ pub(super) fn pause_rollout(
     for service in updating {
         // Pausing a dependency may have changed the service.
         if let Some(service) = draft.state().services.get(&service.id).cloned() {
-            rollout::pause(draft, &service, PAUSED_BY_USER.to_owned());
+            rollout::pause(draft, &service, RolloutReason::PausedByUser);
         }
     }
     Ok(Reply::Done)

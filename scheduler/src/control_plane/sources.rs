@@ -8,8 +8,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use wharfie_model::deployment::{Deployment, DeploymentOutcome};
 use wharfie_model::source::{
-    Baseline, FinishedSync, PAUSED_DURING_ROLLOUT, RunningSync, Source, SourceSecrets, SourceSpec,
-    SourceStatus,
+    Baseline, FinishedSync, RunningSync, Source, SourceSecrets, SourceSpec, SourceStatus,
 };
 
 use super::command::Reply;
@@ -121,7 +120,8 @@ pub fn paused(source: &Source, generation: u64) -> Source {
             commit: running.commit,
             at: begun.at,
             request: 0,
-            error: Some(PAUSED_DURING_ROLLOUT.to_owned()),
+            error: Some("the source was paused during the rollout".to_owned()),
+            was_paused: true,
             log: String::new(),
         });
     }
@@ -163,9 +163,7 @@ pub(super) fn execute(
         (SourceCommand::Check | SourceCommand::Resume, Some(mut source)) => {
             // An interrupted commit is finished, unless someone has changed the stack since, as by a rollback.
             if source.is_paused && drift(draft.state(), &source).is_none() {
-                let is_interrupted =
-                    |last: &mut FinishedSync| last.error.as_deref() == Some(PAUSED_DURING_ROLLOUT);
-                source.status.last.take_if(is_interrupted);
+                source.status.last.take_if(|last| last.was_paused);
             }
             source.is_paused = false;
             source.status.requested += 1;
@@ -262,6 +260,7 @@ fn record(draft: &Draft<'_>, source: &mut Source, report: SyncReport) -> Result<
                 at: draft.now,
                 request,
                 error,
+                was_paused: false,
                 log,
             });
         }

@@ -70,14 +70,14 @@ pub(super) fn pass(draft: &mut Draft<'_>, open: Vec<Arc<Task>>) {
             if let Some(volume) = copying.iter().find(awaited) {
                 let volume = volume.clone();
                 let reason = Unschedulable::VolumeBeingCopied { volume };
-                draft.set_pending_reason(task, reason.to_string());
+                draft.set_pending(task, reason.to_string(), reason.code());
                 continue;
             }
             if let Some(node) = &awaited_node
                 && data::awaited::holds(draft.state(), task)
             {
                 let reason = Unschedulable::NodeAwaited { node: node.clone() };
-                draft.set_pending_reason(task, reason.to_string());
+                draft.set_pending(task, reason.to_string(), reason.code());
                 continue;
             }
             let rival = fencing::rival(draft.state(), task)
@@ -90,7 +90,7 @@ pub(super) fn pass(draft: &mut Draft<'_>, open: Vec<Arc<Task>>) {
             }
             match placer.place(draft.state(), &mut group, &spec, task) {
                 Ok(node) => assign(draft, &spec, task, node),
-                Err(why) => draft.set_pending_reason(task, why.to_string()),
+                Err(why) => draft.set_pending(task, why.to_string(), why.code()),
             }
         }
         placer.end(group);

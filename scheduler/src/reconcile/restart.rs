@@ -15,13 +15,12 @@
 
 use std::sync::Arc;
 
-use wharfie_model::fencing::LEASE_EXPIRED;
 use wharfie_model::node::NodeStatus;
+use wharfie_model::reason::ReasonCode;
 use wharfie_model::restart::decide;
 use wharfie_model::service::{RestartCondition, Service};
 use wharfie_model::task::{
     DesiredState, Fault, Health, HealthStatus, StopRequest, Task, TaskState, TaskStatus, WaitsFor,
-    is_lost_namespace,
 };
 use wharfie_model::task_report::RestartCount;
 use wharfie_model::time::Timestamp;
@@ -130,7 +129,7 @@ fn must_join_again(status: &TaskStatus) -> bool {
 /// Returns whether the start failed only because the owner was between two runs. The node starts
 /// the next run when the owner is back.
 fn has_missed_namespace(status: &TaskStatus) -> bool {
-    status.fault == Some(Fault::Start) && is_lost_namespace(&status.reason)
+    status.fault == Some(Fault::Start) && status.is_due_to(ReasonCode::NamespaceLost)
 }
 
 fn has_stale_namespace(state: &State, task: &Task) -> bool {
@@ -165,7 +164,7 @@ pub(crate) fn run_before<'a>(state: &'a State, task: &Task) -> Option<&'a Arc<Ta
 /// Returns a container's previous run, if its own exit or its health check caused the restart.
 pub(crate) fn failed_run_before<'a>(state: &'a State, task: &Task) -> Option<&'a Arc<Task>> {
     run_before(state, task).filter(|run| {
-        let was_stopped = run.status.reason == LEASE_EXPIRED
+        let was_stopped = run.status.is_due_to(ReasonCode::LeaseExpired)
             || run.status.state == TaskState::Shutdown && run.stopped_as_unhealthy.is_none();
         !was_stopped && !must_join_again(&run.status)
     })
@@ -199,6 +198,11 @@ pub(crate) fn pending_restart(state: &State, task: &Task) -> Option<PendingResta
 
 /// Returns the error from a container's last failed start, even while the next attempt is pending.
 pub fn start_error<'a>(state: &'a State, task: &'a Task) -> Option<&'a str> {
+    failed_start(state, task).map(|status| status.reason.as_str())
+}
+
+/// Returns the status that has the [`start_error`].
+pub(crate) fn failed_start<'a>(state: &'a State, task: &'a Task) -> Option<&'a TaskStatus> {
     let cannot_start = |status: &TaskStatus| {
         status.state == TaskState::Rejected
             || matches!(status.fault, Some(Fault::Start | Fault::Hook))
@@ -208,7 +212,7 @@ pub fn start_error<'a>(state: &'a State, task: &'a Task) -> Option<&'a str> {
         state if state.is_terminal() => &task.status,
         _ => &failed_run_before(state, task)?.status,
     };
-    cannot_start(last).then_some(last.reason.as_str())
+    cannot_start(last).then_some(last)
 }
 
 /// Returns `unhealthy (probe 3/3: connection refused)` for a container that became unhealthy and
@@ -353,7 +357,9 @@ fn next_run(state: &State, task: &Task) -> Option<RerunCause> {
         status.state = TaskState::Failed;
     }
     // The program has not failed: it has made way for a replacement that never came.
-    if retries_creation || status.reason == LEASE_EXPIRED && !slot::must_not_repeat(state, task) {
+    if retries_creation
+        || status.is_due_to(ReasonCode::LeaseExpired) && !slot::must_not_repeat(state, task)
+    {
         policy.condition = RestartCondition::OnFailure;
         policy.max_attempts = 0;
     }

@@ -26,7 +26,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use wharfie_model::id::{ContainerId, TaskId};
-use wharfie_model::rollout::{PAUSED_BY_USER, RolloutPhase};
+use wharfie_model::rollout::{RolloutPhase, RolloutReason};
 use wharfie_model::service::{AnonymousVolumes, Service, UpdateOrder};
 use wharfie_model::task::{DesiredState, StopRequest, Task, TaskState, WaitsFor};
 use wharfie_model::time::Timestamp;
@@ -98,7 +98,7 @@ pub(super) fn evaluate(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Opt
             continue;
         };
         if let Some(reason) = reason_to_pause(draft.state(), &service) {
-            pause(draft, &service, reason);
+            pause(draft, &service, RolloutReason::Failure(reason));
             continue;
         }
         if stalled::pause_if_down(draft, &service) {
@@ -199,7 +199,7 @@ pub(crate) fn pause_before_stop(draft: &mut Draft<'_>, service: &Service) {
         return;
     }
     let reason = "it was stopped before its update had completed";
-    pause(draft, service, reason.to_owned());
+    pause(draft, service, RolloutReason::Failure(reason.to_owned()));
 }
 
 /// Returns a dependency's failure, if the update has old containers to keep and new ones left to
@@ -219,7 +219,7 @@ fn reason_to_pause(state: &State, service: &Service) -> Option<String> {
 
 /// Pauses an update, and drops its containers that have no node yet. The old containers represent
 /// the service again.
-pub(crate) fn pause(draft: &mut Draft<'_>, service: &Service, reason: String) {
+pub(crate) fn pause(draft: &mut Draft<'_>, service: &Service, reason: RolloutReason) {
     let state = draft.state();
     let tasks = || state.service_tasks(&service.id);
     let is_held = |task: &&Arc<Task>| task.version == service.version && slot::is_held_back(task);
@@ -721,7 +721,9 @@ fn cancel_renewal(draft: &mut Draft<'_>, service: &mut Service) {
 
 /// Stores a service, and restarts the containers that have waited for the end of its rollout.
 fn store(draft: &mut Draft<'_>, mut service: Service) {
-    if service.rollout.phase == RolloutPhase::Paused && service.rollout.reason != PAUSED_BY_USER {
+    if service.rollout.phase == RolloutPhase::Paused
+        && service.rollout.reason != RolloutReason::PausedByUser
+    {
         cancel_renewal(draft, &mut service);
     }
     let id = service.id.clone();

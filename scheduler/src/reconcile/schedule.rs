@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use wharfie_model::id::NodeId;
 use wharfie_model::node::NodeStatus;
-use wharfie_model::rollout::RolloutPhase;
+use wharfie_model::rollout::{RolloutPhase, RolloutReason};
 use wharfie_model::schedule::{
     JobOutcome, JobResult, JobRun, JobState, MissedTimes, Overlap, RunCause, Schedule, WaitingRun,
 };
@@ -22,7 +22,6 @@ use wharfie_model::task::{DesiredState, StopRequest, Task, TaskState};
 use wharfie_model::time::Timestamp;
 
 use super::fencing;
-use super::place::unschedulable::is_refusal;
 use super::{nodes, place, restart, slot};
 use crate::state::{Change, Draft, State, is_on_node};
 
@@ -76,7 +75,7 @@ fn step(draft: &mut Draft<'_>, service: &Arc<Service>) -> Option<Timestamp> {
         // The rollout began before the service had a schedule. The next run uses the new version
         // anyway.
         let phase = RolloutPhase::Completed;
-        changed.rollout.end(phase, String::new(), draft.now);
+        changed.rollout.end(phase, RolloutReason::None, draft.now);
     }
     plan(&mut job, &schedule, service.created_at, draft.now);
     come_due(&mut job, draft.now);
@@ -240,7 +239,7 @@ fn replace_unplaced(draft: &mut Draft<'_>, service: &Service, job: &JobState) {
     let is_restart = |task: &Task| task.created_at != task.container_created_at;
     let outdated: Vec<Arc<Task>> = current_tasks(draft.state(), service, job)
         .filter(|task| task.version != service.version && task.desired == DesiredState::Running)
-        .filter(|task| !is_on_node(task) && (!is_restart(task) || is_refusal(&task.status.reason)))
+        .filter(|task| !is_on_node(task) && (!is_restart(task) || task.status.is_unschedulable()))
         .filter(|task| !service.stopped_slots.contains(&task.slot))
         .cloned()
         .collect();

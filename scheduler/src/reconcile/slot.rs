@@ -15,12 +15,12 @@ use std::sync::Arc;
 use wharfie_model::fencing::Autonomy;
 use wharfie_model::id::NodeId;
 use wharfie_model::node::{Availability, NodeStatus};
+use wharfie_model::reason::ReasonCode;
 use wharfie_model::rollout::RolloutPhase;
 use wharfie_model::schedule::JobRun;
 use wharfie_model::service::{DependencyCondition, RestartCondition, Service, ServiceMode};
 use wharfie_model::task::{
-    DesiredState, EXITING, HealthStatus, LastFailure, StopRequest, Task, TaskState, TaskStatus,
-    WaitsFor,
+    DesiredState, HealthStatus, LastFailure, StopRequest, Task, TaskState, TaskStatus, WaitsFor,
 };
 use wharfie_model::time::Timestamp;
 
@@ -532,7 +532,7 @@ fn was_replaced_by(service: &Service, old: &Task, new: &Task) -> bool {
 pub fn is_serving(task: &Task) -> bool {
     let health = task.status.health.as_ref();
     task.status.state == TaskState::Running
-        && task.status.reason != EXITING
+        && !task.status.is_due_to(ReasonCode::Exiting)
         && health.is_none_or(|health| health.status == HealthStatus::Healthy)
 }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use indexmap::IndexMap;
 use wharfie_model::id::{ContainerId, NetworkId, NodeId, ServiceId, TaskId};
+use wharfie_model::reason::ReasonCode;
 use wharfie_model::rollout::PhaseStart;
 use wharfie_model::sha256::Sha256;
 use wharfie_model::task::{DesiredState, StopRequest, Task, TaskState, TaskStatus};
@@ -191,11 +192,17 @@ impl<'a> Draft<'a> {
 
     /// Sets the reason why a task is still pending.
     pub(crate) fn set_pending_reason(&mut self, task: &Task, reason: impl Into<String>) {
-        let reason = reason.into();
-        if task.status.state == TaskState::Pending && task.status.reason == reason {
+        self.set_pending(task, reason.into(), None);
+    }
+
+    /// Like [`Self::set_pending_reason`], for a reason that decisions may depend on.
+    pub(crate) fn set_pending(&mut self, task: &Task, reason: String, code: Option<ReasonCode>) {
+        let old = &task.status;
+        if old.state == TaskState::Pending && old.reason == reason && old.reason_code == code {
             return;
         }
         let mut status = TaskStatus::new(TaskState::Pending, self.now, reason);
+        status.reason_code = code;
         if task.status.state == TaskState::Pending {
             status.at = task.status.at;
         }

@@ -17,7 +17,7 @@ use wharfie_model::container::HealthTest;
 use wharfie_model::id::ContainerId;
 use wharfie_model::network::Network;
 use wharfie_model::node::{Node, NodeState, NodeStatus};
-use wharfie_model::rollout::{PAUSED_BY_USER, RolloutPhase};
+use wharfie_model::rollout::{RolloutPhase, RolloutReason};
 use wharfie_model::service::{DependencyCondition, Service, ServiceMode};
 use wharfie_model::task::{DesiredState, Task, TaskState};
 use wharfie_model::volume::Volume;
@@ -275,9 +275,11 @@ fn container_status(state: &State, service: &Service, task: &Task) -> ContainerS
         desired: task.desired,
         at: task.status.at,
         reason: task.status.reason.clone(),
+        reason_code: task.status.reason_code,
         exit_code: task.status.exit_code,
         fault: task.status.fault,
         start_error: restart::start_error(state, task).map(str::to_owned),
+        start_error_code: restart::failed_start(state, task).and_then(|status| status.reason_code),
         unhealthy_reason: restart::unhealthy_reason(state, task),
         health: task.status.health.as_deref().cloned(),
         current: task.version == service.version,
@@ -493,7 +495,9 @@ fn is_beside_canaries(service: &Service) -> bool {
 fn paused(state: &State, service: &Service) -> Option<PhaseAndReason> {
     let what = match service.rollout.phase {
         _ if super::rollout::holds_nothing_back(state, service) => return None,
-        RolloutPhase::Paused if service.rollout.reason == PAUSED_BY_USER => "update is paused",
+        RolloutPhase::Paused if service.rollout.reason == RolloutReason::PausedByUser => {
+            "update is paused"
+        }
         RolloutPhase::Paused => "update failed",
         RolloutPhase::RollbackPaused => "rollback is paused",
         RolloutPhase::Deploying

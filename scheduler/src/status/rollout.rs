@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use wharfie_model::rollout::{PAUSED_BY_USER, RolloutPhase};
+use wharfie_model::rollout::{RolloutPhase, RolloutReason};
 use wharfie_model::service::Service;
 use wharfie_model::task::{DesiredState, Task, TaskState};
 use wharfie_model::time::Timestamp;
@@ -21,6 +21,9 @@ pub struct RolloutStatus {
     pub phase: RolloutPhase,
     /// Reason for a pause, a rollback or a partial success; otherwise empty.
     pub reason: String,
+    /// Whether a user has asked for the pause.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_paused_by_user: bool,
     pub started_at: Timestamp,
     pub ended_at: Option<Timestamp>,
     /// Serving containers of the current version.
@@ -39,7 +42,7 @@ pub struct RolloutStatus {
 impl RolloutStatus {
     /// Returns whether a failure has paused the update.
     pub fn is_paused_by_failure(&self) -> bool {
-        self.phase == RolloutPhase::Paused && self.reason != PAUSED_BY_USER
+        self.phase == RolloutPhase::Paused && !self.is_paused_by_user
     }
 }
 
@@ -62,7 +65,7 @@ pub(super) fn of(state: &State, service: &Service) -> Option<RolloutStatus> {
                 && !rollout.affects_others()
                 && awaited_budget(state, service).is_none()
         }
-        RolloutPhase::Completed => rollout.reason.is_empty(),
+        RolloutPhase::Completed => rollout.has_succeeded(),
         RolloutPhase::Canary
         | RolloutPhase::Paused
         | RolloutPhase::RollingBack
@@ -74,7 +77,8 @@ pub(super) fn of(state: &State, service: &Service) -> Option<RolloutStatus> {
     }
     let progress = progress(state, service);
     let (updated, total) = (progress.updated, progress.total);
-    let reason = rollout.reason.as_str();
+    let reason = &rollout.reason;
+    let is_paused_by_user = *reason == RolloutReason::PausedByUser;
     let promoted_at = progress
         .next_at
         .filter(|_| rollout.phase == RolloutPhase::Canary);
@@ -92,7 +96,7 @@ pub(super) fn of(state: &State, service: &Service) -> Option<RolloutStatus> {
             (None, None) => format!("canary: {updated} of {total} updated, awaiting promotion"),
         },
         RolloutPhase::Completed => format!("updated, but {reason}"),
-        RolloutPhase::Paused if reason == PAUSED_BY_USER => format!("paused: {reason}"),
+        RolloutPhase::Paused if is_paused_by_user => format!("paused: {reason}"),
         RolloutPhase::Paused => format!("update failed: {reason}{}", still_serving(state, service)),
         RolloutPhase::RollingBack => format!("rolling back, {updated} of {total} done: {reason}"),
         RolloutPhase::RollbackPaused => format!("rollback paused: {reason}"),
@@ -108,7 +112,8 @@ pub(super) fn of(state: &State, service: &Service) -> Option<RolloutStatus> {
     }
     Some(RolloutStatus {
         phase: rollout.phase,
-        reason: rollout.reason.clone(),
+        reason: reason.to_string(),
+        is_paused_by_user,
         started_at: rollout.started_at,
         ended_at: rollout.ended_at,
         updated,

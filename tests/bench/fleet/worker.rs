@@ -255,6 +255,7 @@ impl IdleHost {
             started_at: Some(wall_time()),
             finished_at: wall_time(),
             error: None,
+            error_code: None,
         };
         let container = container.clone();
         let _ = self

@@ -266,8 +266,5 @@ fn starting() -> Health {
 }
 
 pub(super) fn failure(reason: &str) -> OpError {
-    OpError {
-        reason: reason.to_owned(),
-        exit_code: None,
-    }
+    OpError::new(reason)
 }

@@ -87,7 +87,8 @@ fn update(seed: u64, error_rates: [u64; 2], is_bad: bool) -> Result<(), String> 
     let mut trial = Trial::start(seed, version("old"), error_rates)?;
     trial.deploy(version("new"));
     let check = |service: &Service| {
-        let failure = Some(&service.rollout.reason).filter(|it| it.contains("error rate"));
+        let failure =
+            Some(service.rollout.reason.to_string()).filter(|it| it.contains("error rate"));
         let is_promoted = service.spec.container.image == "new" && service.rollout.is_finished();
         match failure {
             Some(failure) if !is_bad => Err(format!("a false alarm: {failure}")),

@@ -19,7 +19,6 @@ use wharfie_model::assignment::Assignment;
 use wharfie_model::container::{BindCopy, ContainerSpec};
 use wharfie_node::host::{OpError, Run};
 use wharfie_sys::durable;
-use wharfie_sys::error_chain::ErrorChain;
 use wharfie_sys::host_paths::has_files;
 use wharfie_sys::tasks::blocking;
 
@@ -42,18 +41,18 @@ pub(super) async fn place(
     let Some(BindCopy::Content { config, .. }) = spec.bind_copies.get(path) else {
         return Ok(None);
     };
-    let content = configs.get(config).cloned().ok_or_else(|| OpError {
-        reason: format!("the copy of {path} has not reached this node: run `wharfie up` again"),
-        exit_code: Some(125),
+    let content = configs.get(config).cloned().ok_or_else(|| {
+        OpError::new(format!(
+            "the copy of {path} has not reached this node: run `wharfie up` again"
+        ))
     })?;
     let number = spec.bind_copies.keys().position(|known| known == path);
     let directory = container
         .join("binds")
         .join(number.unwrap_or_default().to_string());
     let unpacked = blocking(move || unpack(&content, &directory)).await;
-    let root = unpacked.map_err(|error: io::Error| OpError {
-        reason: format!("cannot unpack the copy of {path}: {}", ErrorChain(&error)),
-        exit_code: Some(125),
+    let root = unpacked.map_err(|error: io::Error| {
+        OpError::of_action(&format!("unpack the copy of {path}"), error)
     })?;
     Ok(Some(root))
 }
@@ -95,10 +94,7 @@ pub(super) async fn differences(
         }
     }
     match warnings.first() {
-        Some(reason) if run.task.is_standalone => Err(OpError {
-            reason: reason.clone(),
-            exit_code: Some(125),
-        }),
+        Some(reason) if run.task.is_standalone => Err(OpError::new(reason.clone())),
         Some(_) | None => Ok(warnings),
     }
 }

@@ -94,17 +94,14 @@ impl LinuxHost {
         let locating = tasks::blocking(move || mount_table::locate(&path));
         let located = (timeout(LOCATE_TIMEOUT, locating).await)
             .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-        let refusal = |reason| OpError {
-            reason,
-            exit_code: Some(125),
-        };
+
         let files = located.map_err(|error| {
-            refusal(format!("cannot find the files behind {directory}: {error}"))
+            OpError::of_action(&format!("find the files behind {directory}"), error)
         })?;
         let name = task.name.clone();
         let server = Server { name, pid, files };
         if let Some(Server { name: other, .. }) = self.databases.claim(id, &server) {
-            return Err(refusal(format!(
+            return Err(OpError::new(format!(
                 "{other} and {} would both write to the database in {directory}, which corrupts it: stop {other}, or give each its own volume",
                 task.name
             )));

@@ -128,10 +128,10 @@ pub async fn run_hook(
 }
 
 fn failure(kind: &str, hook: &Hook, outcome: &str) -> OpError {
-    OpError {
-        reason: format!("{kind} command `{}` {outcome}", hook.command.join(" ")),
-        exit_code: None,
-    }
+    OpError::new(format!(
+        "{kind} command `{}` {outcome}",
+        hook.command.join(" ")
+    ))
 }
 
 fn request(hook: &Hook) -> ExecRequest {

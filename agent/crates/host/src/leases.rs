@@ -13,6 +13,7 @@ use wharfie_cluster::{Membership, run_lease};
 use wharfie_model::assignment::{AssignedTask, Assignment};
 use wharfie_model::fencing::{Autonomy, LEASE_DURATION, LEASE_EXPIRED};
 use wharfie_model::id::TaskId;
+use wharfie_model::reason::ReasonCode;
 use wharfie_node::host::OpError;
 use wharfie_runtime::lease::{LeaseFile, RequestTime};
 use wharfie_sys::if_exists;
@@ -69,8 +70,8 @@ impl RunLeases {
             }
         };
         let expired = |_| OpError {
-            reason: LEASE_EXPIRED.to_owned(),
-            exit_code: None,
+            reason_code: Some(ReasonCode::LeaseExpired),
+            ..OpError::new(LEASE_EXPIRED)
         };
         timeout(LEASE_DURATION, granted).await.map_err(expired)?;
         Ok(Some(file))

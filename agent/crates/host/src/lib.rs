@@ -48,6 +48,7 @@ mod bind_copy;
 mod connections;
 mod databases;
 mod exiting;
+mod failure;
 mod hidden_files;
 mod hook;
 mod hosts;
@@ -393,14 +394,8 @@ impl LinuxHost {
             .await
             .map_err(OpError::from)
     }
-}
 
-impl Host for LinuxHost {
-    async fn observe(&self) -> Result<Observed, OpError> {
-        self.observe_all().await
-    }
-
-    async fn execute(&self, op: &Op) -> Result<Done, OpError> {
+    async fn perform(&self, op: &Op) -> Result<Done, OpError> {
         let drivers = &self.drivers;
         match op {
             Op::EnsureNetwork(network) => {
@@ -413,10 +408,7 @@ impl Host for LinuxHost {
             }
             Op::RemoveVolume(name) => {
                 if let Some(user) = self.borrower(name).await? {
-                    return Err(OpError {
-                        reason: format!("volume is in use - [{user}]"),
-                        exit_code: None,
-                    });
+                    return Err(OpError::new(format!("volume is in use - [{user}]")));
                 }
                 drivers.volumes.remove(name).await?;
             }
@@ -445,6 +437,16 @@ impl Host for LinuxHost {
             } => return self.remove(container, *volumes, former.as_deref()).await,
         }
         Ok(Done::Ok)
+    }
+}
+
+impl Host for LinuxHost {
+    async fn observe(&self) -> Result<Observed, OpError> {
+        self.observe_all().await
+    }
+
+    async fn execute(&self, op: &Op) -> Result<Done, OpError> {
+        self.perform(op).await.map_err(failure::classify)
     }
 
     async fn announce(&self, assignment: &Arc<Assignment>) {

@@ -25,7 +25,6 @@ use wharfie_runtime::spec::{
 use wharfie_runtime::user;
 use wharfie_runtime::user::{UserFiles, layers};
 use wharfie_runtime::{Bundle, ContainerImage, Containers, Phase, Stdin, device};
-use wharfie_sys::error_chain::ErrorChain;
 use wharfie_sys::host_network;
 use wharfie_sys::if_exists;
 use wharfie_sys::tasks;
@@ -51,11 +50,7 @@ impl LinuxHost {
                     login: login.as_ref(),
                     ..ImageRequest::of(spec, platform.as_ref())
                 };
-                let fetched = self.drivers.puller.ensure(image_request).await;
-                fetched.map_err(|error| OpError {
-                    reason: ErrorChain(&error).to_string(),
-                    exit_code: Some(125),
-                })?
+                self.drivers.puller.ensure(image_request).await?
             }
         };
         let replica = (!run.task.is_standalone).then(|| Replica {
@@ -94,20 +89,14 @@ impl LinuxHost {
         let volumes = &self.drivers.volumes;
         let has_any = volumes.recover(&task.container, name, newer_than).await?;
         if task.adopts_volumes && !has_any {
-            return Err(OpError {
-                reason: format!(
-                    "this node has no anonymous volumes of {name}: adopt them on another node, or start without them with `wharfie volume discard {name}`"
-                ),
-                exit_code: Some(125),
-            });
+            return Err(OpError::new(format!(
+                "this node has no anonymous volumes of {name}: adopt them on another node, or start without them with `wharfie volume discard {name}`"
+            )));
         }
         if task.had_anonymous_volumes && !has_any && !self.take_over_volumes(run).await? {
-            return Err(OpError {
-                reason: format!(
-                    "the anonymous volumes of {name} have left this node since the backup: start the node that has them, or run `wharfie up --force-recreate --renew-anon-volumes` to start without them"
-                ),
-                exit_code: Some(125),
-            });
+            return Err(OpError::new(format!(
+                "the anonymous volumes of {name} have left this node since the backup: start the node that has them, or run `wharfie up --force-recreate --renew-anon-volumes` to start without them"
+            )));
         }
         Ok(has_any)
     }
@@ -141,8 +130,7 @@ impl LinuxHost {
     /// Writes the bundle. Called again before the start of a container that joins another one's namespaces.
     pub(super) async fn write_bundle(&self, run: &Run, image: &Image) -> Result<(), OpError> {
         if let Some(reason) = run.task.refusal.clone() {
-            let exit_code = Some(125);
-            return Err(OpError { reason, exit_code });
+            return Err(OpError::new(reason));
         }
         let run = &self.complete(run);
         let (drivers, spec, id) = (&self.drivers, &run.task.spec, &run.task.container);
@@ -406,9 +394,8 @@ impl LinuxHost {
             ("config", &spec.configs, &run.configs),
         ] {
             for grant in granted {
-                let failed = |reason: String| OpError {
-                    reason: format!("{kind} `{}` {reason}", current_name(&grant.source)),
-                    exit_code: Some(125),
+                let failed = |reason: String| {
+                    OpError::new(format!("{kind} `{}` {reason}", current_name(&grant.source)))
                 };
                 let content = match &grant.rendered {
                     Some(RenderedContent::Content(content)) => content.reveal().to_vec(),
@@ -522,12 +509,9 @@ async fn check_not_vanished(run: &Run, source: &str) -> Result<(), OpError> {
     if !run.task.existing_paths.contains(source) || tokio::fs::try_exists(source).await? {
         return Ok(());
     }
-    Err(OpError {
-        reason: format!(
-            "bind source path {source} no longer exists: restore its files, or create an empty directory"
-        ),
-        exit_code: Some(125),
-    })
+    Err(OpError::new(format!(
+        "bind source path {source} no longer exists: restore its files, or create an empty directory"
+    )))
 }
 
 /// Returns whether the container has an anonymous volume, from its definition or its image.
@@ -651,10 +635,8 @@ pub(super) async fn etc_files(
     }
     tasks::blocking(move || {
         (contents.iter()).try_for_each(|(path, text)| {
-            write_if_changed(path, text).map_err(|error| OpError {
-                reason: format!("cannot write {}: {error}", path.display()),
-                exit_code: None,
-            })
+            write_if_changed(path, text)
+                .map_err(|error| OpError::of_action(&format!("write {}", path.display()), error))
         })
     })
     .await?;
@@ -677,10 +659,8 @@ fn write_if_changed(path: &Path, text: &str) -> io::Result<()> {
 async fn read_host_file(path: impl Into<PathBuf>) -> Result<String, OpError> {
     let path: PathBuf = path.into();
     tasks::blocking(move || {
-        if_exists::text(&path).map_err(|error| OpError {
-            reason: format!("cannot read {}: {error}", path.display()),
-            exit_code: None,
-        })
+        if_exists::text(&path)
+            .map_err(|error| OpError::of_action(&format!("read {}", path.display()), error))
     })
     .await
 }
@@ -713,10 +693,7 @@ async fn bind_source(
     } else {
         format!("bind source path does not exist: {shown}")
     };
-    Err(OpError {
-        reason,
-        exit_code: Some(125),
-    })
+    Err(OpError::new(reason))
 }
 
 fn devices(run: &Run, vendor: &ContainerEdits) -> Result<Vec<device::GrantedDevice>, OpError> {
@@ -741,10 +718,7 @@ async fn vendor_devices(spec: &ContainerSpec) -> Result<ContainerEdits, OpError>
     }
     let names = spec.vendor_devices.clone();
     let edits = tasks::spawn_blocking(move || CdiRegistry::of_host().edits(&names)).await?;
-    edits.map_err(|error| OpError {
-        exit_code: Some(125),
-        ..OpError::from(error)
-    })
+    Ok(edits?)
 }
 
 fn vendor_hooks(hooks: &[wharfie_runtime::cdi::CdiHook]) -> Option<Hooks> {
@@ -790,11 +764,7 @@ fn vendor_mount(mount: &CdiMount) -> ResolvedMount {
 fn disks(spec: &ContainerSpec) -> Result<Vec<DiskLimit>, OpError> {
     let limits = spec.resources.block_devices.iter();
     let disk = |limit: &BlockLimit| {
-        let (major, minor) =
-            device::disk_number(Path::new(&limit.path)).map_err(|error| OpError {
-                exit_code: Some(125),
-                ..OpError::from(error)
-            })?;
+        let (major, minor) = device::disk_number(Path::new(&limit.path))?;
         Ok(DiskLimit {
             major,
             minor,

@@ -58,10 +58,9 @@ fn check_joins(run: &Run) -> Result<(), OpError> {
         (Namespace::Ipc, is_shared(&spec.ipc)),
     ] {
         if shares && !run.task.joins.contains_key(&kind.into()) {
-            return Err(OpError {
-                reason: format!("the container whose {kind} namespace it shares does not exist"),
-                exit_code: Some(125),
-            });
+            return Err(OpError::new(format!(
+                "the container whose {kind} namespace it shares does not exist"
+            )));
         }
     }
     Ok(())
@@ -119,7 +118,7 @@ impl LinuxHost {
                 self.drivers.leases.acquire(task).await?,
             )
             .await;
-        let pid = created.map_err(|error| start_error(&error))?.pid;
+        let pid = created?.pid;
         let started = self.connect_and_open(run, &defaults, pid).await;
         match started {
             Ok((started_at, ports)) => {
@@ -187,16 +186,11 @@ impl LinuxHost {
             // the actual reason.
             Err(error) if !has_namespaces(pid) => {
                 let started = self.drivers.containers.start(id).await;
-                return Err(started.map_or_else(|cause| start_error(&cause), |_| error));
+                return Err(started.map_or_else(OpError::from, |_| error));
             }
             Err(error) => return Err(error),
         };
-        let started = self
-            .drivers
-            .containers
-            .start(id)
-            .await
-            .map_err(|error| start_error(&error))?;
+        let started = self.drivers.containers.start(id).await?;
         Ok((started, ports))
     }
 
@@ -548,17 +542,6 @@ fn bound(published: &[PublishedPort], ports: &[BoundPort]) -> BTreeMap<String, u
         Some((wanted.key(), number))
     };
     published.iter().filter_map(host_port).collect()
-}
-
-fn start_error(error: &ContainerError) -> OpError {
-    let exit_code = match error {
-        ContainerError::Start { code, .. } => Some(*code),
-        _ => None,
-    };
-    OpError {
-        exit_code,
-        ..OpError::from(error)
-    }
 }
 
 /// Splits the published ports into ingress ports, which every node serves for the whole service,

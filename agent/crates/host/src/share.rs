@@ -24,7 +24,6 @@ use wharfie_node::host::{OpError, Run};
 use wharfie_runtime::Containers;
 use wharfie_runtime::spec::{ResolvedMount, ResolvedSource, normalize_path};
 use wharfie_runtime::user::layers;
-use wharfie_sys::error_chain::ErrorChain;
 use wharfie_sys::{durable, if_exists, tasks};
 use wharfie_volume::{MountByName, StoredVolume};
 
@@ -316,10 +315,9 @@ impl LinuxHost {
         let directory = self.drivers.containers.directory(&run.task.container);
         let borrowed: Borrowed = read_record(directory.join(BORROWED)).await?;
         match gone.iter().find(|source| !borrowed.contains_key(source)) {
-            Some(Join::Volumes(name)) => Err(OpError {
-                reason: format!("it mounts the volumes of {name}, which has no container"),
-                exit_code: Some(125),
-            }),
+            Some(Join::Volumes(name)) => Err(OpError::new(format!(
+                "it mounts the volumes of {name}, which has no container"
+            ))),
             Some(Join::Namespace(_)) | None => Ok(()),
         }
     }
@@ -331,14 +329,9 @@ impl LinuxHost {
         name: &str,
         subpath: Option<&str>,
     ) -> Result<ResolvedSource, OpError> {
-        let error = |reason: String| OpError {
-            reason,
-            exit_code: Some(125),
-        };
         let puller = &self.drivers.puller;
         let spec = run.task.spec.of_mounted_image(name);
-        let image = puller.ensure(ImageRequest::of(&spec, None)).await;
-        let image = image.map_err(|source| error(ErrorChain(&source).to_string()))?;
+        let image = puller.ensure(ImageRequest::of(&spec, None)).await?;
         let (layers, _guard) = self
             .drivers
             .images
@@ -348,14 +341,14 @@ impl LinuxHost {
         let is_inside =
             |part: Component<'_>| matches!(part, Component::Normal(_) | Component::CurDir);
         if !path.components().all(is_inside) {
-            return Err(error(format!(
+            return Err(OpError::new(format!(
                 "`{}` is not a path inside image {name}",
                 path.display()
             )));
         }
         let parts = layers::locate(&layers, path)?;
         match parts.as_slice() {
-            [] => Err(error(format!(
+            [] => Err(OpError::new(format!(
                 "image {name} has nothing at `{}`",
                 path.display()
             ))),

@@ -122,6 +122,16 @@ pub enum ErrorKind {
 }
 
 impl ImageError {
+    /// Returns the error of this host's store that caused this error, if there is one.
+    pub fn store_error(&self) -> Option<&StoreError> {
+        match self {
+            Self::Store(error) | Self::Registry(RegistryError::Store(error)) => Some(error),
+            Self::PullFailed { source, .. } => source.store_error(),
+            Self::Shared(error) => error.store_error(),
+            _ => None,
+        }
+    }
+
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::NoSuchImage { .. }

@@ -21,6 +21,7 @@ use reqwest::header::{
     WWW_AUTHENTICATE,
 };
 use reqwest::{Client, Response, StatusCode, Url};
+use wharfie_sys::error_chain;
 use wharfie_sys::error_chain::ErrorChain;
 use wharfie_sys::http_client;
 
@@ -525,7 +526,7 @@ impl Registry {
         let is_connect = error.is_connect();
         let error = if !is_connect {
             RegistryError::ConnectionBroken { registry, reason }
-        } else if reason.contains("Connection refused") {
+        } else if is_refused(error) {
             RegistryError::Refused { registry }
         } else {
             let reason = plain_reason(&root_cause(error));
@@ -651,27 +652,19 @@ fn error_code(body: &[u8]) -> (String, String) {
 }
 
 /// Returns whether the registry's certificate could not be verified.
-fn is_untrusted(error: &reqwest::Error) -> bool {
-    let mut cause = std::error::Error::source(error);
-    while let Some(error) = cause {
-        if is_certificate_error(error) {
-            return true;
-        }
-        cause = error.source();
-    }
-    false
+fn is_untrusted(error: &(dyn std::error::Error + 'static)) -> bool {
+    error_chain::causes(error).any(|cause| {
+        matches!(
+            cause.downcast_ref(),
+            Some(rustls::Error::InvalidCertificate(_))
+        )
+    })
 }
 
-/// Returns whether this is a certificate error. Looks inside I/O errors, since the wrapped error is
-/// not their `source` and may itself be an I/O error.
-fn is_certificate_error(error: &(dyn std::error::Error + 'static)) -> bool {
-    if let Some(rustls::Error::InvalidCertificate(_)) = error.downcast_ref() {
-        return true;
-    }
-    let wrapped = error
-        .downcast_ref::<std::io::Error>()
-        .and_then(std::io::Error::get_ref);
-    wrapped.is_some_and(|inner| is_certificate_error(inner))
+fn is_refused(error: &reqwest::Error) -> bool {
+    let mut causes =
+        error_chain::causes(error).filter_map(|cause| cause.downcast_ref::<std::io::Error>());
+    causes.any(|cause| cause.kind() == std::io::ErrorKind::ConnectionRefused)
 }
 
 /// Returns the innermost cause, which is the system's own message.

@@ -8,6 +8,7 @@
 pub mod simulated;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
 use std::fmt;
 use std::future::Future;
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use wharfie_model::assignment::{AssignedNetwork, AssignedTask, Assignment};
 use wharfie_model::cluster::Secret;
 use wharfie_model::id::{ContainerId, NetworkId, TaskId};
 use wharfie_model::join::Namespace;
+use wharfie_model::reason::ReasonCode;
 use wharfie_model::run::Exit;
 use wharfie_model::run::FormerContainer;
 use wharfie_model::task::{BorrowedVolumes, Health};
@@ -126,6 +128,7 @@ pub enum ContainerPhase {
     /// Preparation failed. The same task is not retried.
     Rejected {
         reason: String,
+        reason_code: Option<ReasonCode>,
         at: Timestamp,
     },
 }
@@ -339,19 +342,45 @@ pub enum Done {
 /// The error of a failed operation.
 ///
 /// Does not implement [`std::error::Error`], so that `?` converts every error into it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct OpError {
     /// The error with its causes, as a user-facing message.
     pub reason: String,
+    /// The same reason, for decisions.
+    pub reason_code: Option<ReasonCode>,
     /// The exit code that Docker reports if a process cannot be started.
     pub exit_code: Option<i32>,
+    /// The original error, from which the host derives the codes.
+    pub source: Option<Arc<dyn Error + Send + Sync>>,
 }
 
-impl<E: std::error::Error> From<E> for OpError {
-    fn from(error: E) -> Self {
+impl OpError {
+    /// Creates an error that no other error has caused.
+    pub fn new(reason: impl Into<String>) -> Self {
         Self {
-            reason: ErrorChain(&error).to_string(),
+            reason: reason.into(),
+            reason_code: None,
             exit_code: None,
+            source: None,
+        }
+    }
+
+    /// Creates an error that names the action that has failed, and then its cause.
+    pub fn of_action(action: &str, cause: impl Into<Self>) -> Self {
+        let cause = cause.into();
+        Self {
+            reason: format!("cannot {action}: {cause}"),
+            ..cause
+        }
+    }
+}
+
+impl<E: Error + Send + Sync + 'static> From<E> for OpError {
+    fn from(error: E) -> Self {
+        let reason = ErrorChain(&error).to_string();
+        Self {
+            source: Some(Arc::new(error)),
+            ..Self::new(reason)
         }
     }
 }

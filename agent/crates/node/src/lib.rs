@@ -523,6 +523,7 @@ impl<H: Host> NodeLoop<H> {
                     current.phase = ContainerPhase::Ended(match &current.hooks {
                         Hooks::Failed(reason) => Exit {
                             error: Some(reason.clone()),
+                            error_code: None,
                             ..exit
                         },
                         Hooks::Idle | Hooks::AfterStart | Hooks::BeforeStop => exit,

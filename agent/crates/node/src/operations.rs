@@ -358,6 +358,7 @@ impl<H: Host> NodeLoop<H> {
                 info!(container = %run.task.name, %error, "cannot prepare container");
                 let phase = ContainerPhase::Rejected {
                     reason: error.reason,
+                    reason_code: error.reason_code,
                     at: date,
                 };
                 let current = HostContainer::new(Some(run.task.id.clone()), phase);
@@ -368,7 +369,7 @@ impl<H: Host> NodeLoop<H> {
             Op::Start(run) => {
                 info!(container = %run.task.name, %error, "cannot start container");
                 if let Some(current) = self.observed.containers.get_mut(&run.task.container) {
-                    current.phase = failed_start(error.exit_code, error.reason, date);
+                    current.phase = failed_start(error, date);
                 }
             }
             Op::PostStart(run) => {
@@ -419,7 +420,7 @@ impl<H: Host> NodeLoop<H> {
         if let Op::EnsureNetwork(network) = op
             && backoff.failures >= NETWORK_ATTEMPTS
         {
-            self.fail_starts_on(network, &error.reason, self.clock.date());
+            self.fail_starts_on(network, &error, self.clock.date());
         }
         self.operation_error_tx.send_modify(|errors| {
             errors.insert(object.clone(), error.reason);
@@ -428,7 +429,7 @@ impl<H: Host> NodeLoop<H> {
 
     /// Fails the standalone containers that are waiting for a network. Service containers keep
     /// waiting, and their clients show the error as progress.
-    fn fail_starts_on(&mut self, network: &AssignedNetwork, error: &str, date: Timestamp) {
+    fn fail_starts_on(&mut self, network: &AssignedNetwork, error: &OpError, date: Timestamp) {
         let Some(wanted) = &self.wanted else { return };
         if matches!(self.observed.networks.get(&network.id), Some(Some(_))) {
             return;
@@ -440,8 +441,8 @@ impl<H: Host> NodeLoop<H> {
                 && matches!(current.phase, ContainerPhase::Prepared)
                 && !self.in_flight.contains_key(&object)
             {
-                let reason = format!("cannot create network {}: {error}", network.name);
-                current.phase = failed_start(None, reason, date);
+                let action = format!("create network {}", network.name);
+                current.phase = failed_start(OpError::of_action(&action, error.clone()), date);
             }
         }
     }
@@ -456,12 +457,13 @@ impl<H: Host> NodeLoop<H> {
 
 /// Returns the phase of a container whose program was not started. 125 is Docker's exit code for an
 /// engine error.
-fn failed_start(exit_code: Option<i32>, reason: String, date: Timestamp) -> ContainerPhase {
+fn failed_start(error: OpError, date: Timestamp) -> ContainerPhase {
     ContainerPhase::Ended(Exit {
-        code: exit_code.unwrap_or(125),
+        code: error.exit_code.unwrap_or(125),
         oom_killed: false,
         started_at: None,
         finished_at: date,
-        error: Some(reason),
+        error: Some(error.reason),
+        error_code: error.reason_code,
     })
 }

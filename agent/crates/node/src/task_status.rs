@@ -4,13 +4,11 @@ use std::collections::BTreeSet;
 
 use wharfie_model::assignment::AssignedTask;
 use wharfie_model::container::Sibling;
-use wharfie_model::fencing::LEASE_EXPIRED;
 use wharfie_model::id::ContainerId;
 use wharfie_model::join::Namespace;
+use wharfie_model::reason::ReasonCode;
 use wharfie_model::run::Exit;
-use wharfie_model::task::{
-    DRAINING, DRAINING_IDLE, DesiredState, EXITING, Fault, TaskState, TaskStatus,
-};
+use wharfie_model::task::{DesiredState, Fault, TaskState, TaskStatus};
 use wharfie_model::time::Timestamp;
 use wharfie_model::unclean_stop::StopProblem;
 
@@ -101,20 +99,33 @@ pub fn status(
     if let Some((_, at)) = own.exiting.as_ref().filter(|(run, _)| *run == task.id) {
         status.finished_at = status.finished_at.map(|reported| reported.min(*at));
         if status.state == TaskState::Running && task.desired == DesiredState::Running {
-            status.reason = EXITING.to_owned();
+            set_reason(&mut status, "exiting", Some(ReasonCode::Exiting));
         }
     }
     let draining = (own.draining.as_ref())
         .filter(|_| task.is_draining() && status.state == TaskState::Running);
     if draining.is_some_and(|it| it.is_idle) {
         // This stays until the container has stopped, so that an update does not wait for it again.
-        status.reason = DRAINING_IDLE.to_owned();
+        set_reason(
+            &mut status,
+            "draining idle connections",
+            Some(ReasonCode::DrainingIdle),
+        );
     } else if activity == Activity::PreStop {
-        status.reason = "running pre_stop hooks".to_owned();
+        set_reason(&mut status, "running pre_stop hooks", None);
     } else if draining.is_some_and(|it| !it.is_over) {
-        status.reason = DRAINING.to_owned();
+        set_reason(
+            &mut status,
+            "draining connections",
+            Some(ReasonCode::Draining),
+        );
     }
     Some(status)
+}
+
+fn set_reason(status: &mut TaskStatus, text: &str, code: Option<ReasonCode>) {
+    text.clone_into(&mut status.reason);
+    status.reason_code = code;
 }
 
 /// Returns a message about a running container that lacks an interface on one of its networks, with
@@ -210,12 +221,18 @@ fn of_phase(
             Some(TaskStatus::new(TaskState::Ready, now, reason))
         }
         ContainerPhase::Running { .. } if matches!(own.hooks, Hooks::AfterStart) => {
-            let reason = if task.spec.post_start.is_empty() {
-                "waiting for its ports to accept connections"
+            let (reason, reason_code) = if task.spec.post_start.is_empty() {
+                (
+                    "waiting for its ports to accept connections",
+                    Some(ReasonCode::AwaitingPorts),
+                )
             } else {
-                "running post_start hooks"
+                ("running post_start hooks", None)
             };
-            Some(TaskStatus::new(TaskState::Starting, now, reason))
+            Some(TaskStatus {
+                reason_code,
+                ..TaskStatus::new(TaskState::Starting, now, reason)
+            })
         }
         ContainerPhase::Running { .. } if let Hooks::Failed(reason) = &own.hooks => {
             Some(TaskStatus::new(TaskState::Starting, now, reason.clone()))
@@ -243,9 +260,14 @@ fn of_phase(
 pub fn ended(task: &AssignedTask, own: &HostContainer) -> Option<TaskStatus> {
     match &own.phase {
         ContainerPhase::Released(exit) => Some(of_exit(task, own, exit)),
-        ContainerPhase::Rejected { reason, at } => {
-            Some(TaskStatus::new(TaskState::Rejected, *at, reason.clone()))
-        }
+        ContainerPhase::Rejected {
+            reason,
+            reason_code,
+            at,
+        } => Some(TaskStatus {
+            reason_code: *reason_code,
+            ..TaskStatus::new(TaskState::Rejected, *at, reason.clone())
+        }),
         ContainerPhase::Unprepared
         | ContainerPhase::Prepared
         | ContainerPhase::Unadopted { .. }
@@ -268,7 +290,7 @@ fn of_exit(task: &AssignedTask, own: &HostContainer, exit: &Exit) -> TaskStatus 
     };
     let fault = match (&exit.error, exit.started_at) {
         _ if state != TaskState::Failed => None,
-        _ if reason == LEASE_EXPIRED => Some(Fault::Unknown),
+        _ if exit.error_code == Some(ReasonCode::LeaseExpired) => Some(Fault::Unknown),
         // Docker's exit codes for a container that could not be started.
         (_, None) if matches!(exit.code, 125..=127) => Some(Fault::Start),
         (_, None) => Some(Fault::Unknown),
@@ -276,6 +298,7 @@ fn of_exit(task: &AssignedTask, own: &HostContainer, exit: &Exit) -> TaskStatus 
         (None, Some(_)) => Some(Fault::Program),
     };
     TaskStatus {
+        reason_code: exit.error_code,
         exit_code: Some(exit.code),
         fault,
         stale_namespace: state == TaskState::Failed && ended_with_pid_namespace(task, exit),

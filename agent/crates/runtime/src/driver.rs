@@ -257,11 +257,16 @@ impl Containers {
                     Phase::Ended(Exit {
                         code,
                         error: Some(message),
+                        error_code: reason_code,
                         started_at: None,
                         ..
                     }),
                 ..
-            }) => ContainerError::Start { code, message },
+            }) => ContainerError::Start {
+                code,
+                message,
+                reason_code,
+            },
             Some(ObservedContainer {
                 phase: Phase::Created { .. } | Phase::Running { .. },
                 ..

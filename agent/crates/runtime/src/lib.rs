@@ -89,6 +89,7 @@ use std::path::PathBuf;
 use crate::oci::Spec;
 use serde::{Deserialize, Serialize};
 use wharfie_model::id::{ContainerId, TaskId};
+use wharfie_model::reason::ReasonCode;
 use wharfie_model::run::Exit;
 use wharfie_model::time::Timestamp;
 
@@ -278,7 +279,11 @@ pub enum ContainerError {
     NoTerminal,
     /// A program could not be started. `code` is the exit code that Docker would use, 125 to 127.
     #[error("{message}")]
-    Start { code: i32, message: String },
+    Start {
+        code: i32,
+        message: String,
+        reason_code: Option<ReasonCode>,
+    },
     #[error("cannot {action} {path}")]
     Io {
         action: &'static str,

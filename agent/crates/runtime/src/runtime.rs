@@ -294,7 +294,7 @@ impl Namespaces {
                 None => namespaces.clone |= flag,
                 Some(path) => {
                     let opened = open(path, OFlag::O_RDONLY | OFlag::O_CLOEXEC, Mode::empty())
-                        .context("join namespace", path)?;
+                        .map_err(|errno| RuntimeError::join_namespace(path, errno))?;
                     joined.push((opened, flag));
                 }
             }

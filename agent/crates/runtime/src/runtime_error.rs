@@ -6,6 +6,8 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use wharfie_model::reason::ReasonCode;
+use wharfie_sys::error_chain::is_host_failure;
 
 use nix::errno::Errno;
 use serde::{Deserialize, Serialize};
@@ -28,6 +30,8 @@ pub(super) struct RuntimeError {
 pub(super) enum FailedStep {
     /// A verb that follows "cannot", e.g. `mount`.
     Setup(String),
+    /// Opening the namespace of another container.
+    JoinNamespace,
     WorkingDirectory,
     /// The program was not found or could not be executed.
     Program,
@@ -47,7 +51,11 @@ impl RuntimeError {
         Self {
             step: FailedStep::Setup(action.to_owned()),
             path: path.display().to_string(),
-            errno: error.raw_os_error().unwrap_or(0),
+            errno: match (error.raw_os_error(), error.kind()) {
+                (Some(errno), _) => errno,
+                (None, io::ErrorKind::StorageFull) => libc::ENOSPC,
+                (None, _) => 0,
+            },
             reason: error.raw_os_error().is_none().then(|| error.to_string()),
         }
     }
@@ -61,6 +69,25 @@ impl RuntimeError {
         }
     }
 
+    pub(super) fn join_namespace(path: &Path, errno: Errno) -> Self {
+        Self {
+            step: FailedStep::JoinNamespace,
+            path: path.display().to_string(),
+            errno: errno as i32,
+            reason: None,
+        }
+    }
+
+    pub(super) fn reason_code(&self) -> Option<ReasonCode> {
+        match (&self.step, Errno::from_raw(self.errno)) {
+            (FailedStep::JoinNamespace, Errno::ENOENT | Errno::ESRCH) => {
+                Some(ReasonCode::NamespaceLost)
+            }
+            (_, Errno::ENOENT | Errno::EACCES) => Some(ReasonCode::UnusableFile),
+            (_, errno) => is_host_failure(&errno.into()).then_some(ReasonCode::HostFailure),
+        }
+    }
+
     /// Returns Docker's exit code: 127 for not found, 126 for not executable, 125 for engine
     /// errors.
     pub(super) fn exit_code(&self) -> i32 {
@@ -70,7 +97,10 @@ impl RuntimeError {
             (FailedStep::Program, _)
             | (FailedStep::WorkingDirectory, Errno::ENOTDIR | Errno::EACCES) => 126,
             (FailedStep::WorkingDirectory, Errno::ENOENT) => 127,
-            (FailedStep::WorkingDirectory | FailedStep::Setup(_), _) => 125,
+            (
+                FailedStep::WorkingDirectory | FailedStep::JoinNamespace | FailedStep::Setup(_),
+                _,
+            ) => 125,
         }
     }
 
@@ -96,6 +126,7 @@ impl RuntimeError {
                 format!("cannot {action}: {reason}")
             }
             FailedStep::Setup(action) => format!("cannot {action} {}: {reason}", self.path),
+            FailedStep::JoinNamespace => format!("cannot join namespace {}: {reason}", self.path),
             FailedStep::WorkingDirectory => format!(
                 "chdir to cwd ({:?}) set in config.json failed: {reason}",
                 self.path
@@ -147,6 +178,7 @@ impl From<RuntimeError> for ContainerError {
         Self::Start {
             code: error.exit_code(),
             message: error.message(),
+            reason_code: error.reason_code(),
         }
     }
 }
@@ -175,5 +207,31 @@ impl<T> ErrorContext<T> for nix::Result<T> {
 impl<T> ErrorContext<T> for io::Result<T> {
     fn context(self, action: &str, path: impl AsRef<Path>) -> Result<T, RuntimeError> {
         self.map_err(|error| RuntimeError::of_io(action, path.as_ref(), &error))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_step_and_the_errno_decide_the_reason_code() {
+        let path = Path::new("/no space left on device");
+        let setup = |errno| {
+            nix::Result::<()>::Err(errno)
+                .context("mount", path)
+                .unwrap_err()
+        };
+        let join = |errno| RuntimeError::join_namespace(path, errno);
+        for (error, expected) in [
+            (setup(Errno::EINVAL), None),
+            (setup(Errno::ESRCH), None),
+            (setup(Errno::ENOENT), Some(ReasonCode::UnusableFile)),
+            (setup(Errno::ENOSPC), Some(ReasonCode::HostFailure)),
+            (join(Errno::ENOENT), Some(ReasonCode::NamespaceLost)),
+            (join(Errno::EMFILE), Some(ReasonCode::HostFailure)),
+        ] {
+            assert_eq!(error.reason_code(), expected, "{error:?}");
+        }
     }
 }

@@ -1,7 +1,36 @@
-//! Prints an error together with its causes, on one line.
+//! The causes of an error: walks them, and prints them on one line.
 
 use std::error::Error;
-use std::fmt;
+use std::sync::Arc;
+use std::{fmt, io};
+
+/// Returns an error and its causes, including those that an I/O error wraps.
+pub fn causes<'a>(
+    error: &'a (dyn Error + 'static),
+) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
+    std::iter::successors(Some(error), |&error| {
+        if let Some(shared) = error.downcast_ref::<Arc<io::Error>>() {
+            return Some(&**shared as &(dyn Error + 'static));
+        }
+        // The `source` of an I/O error skips the error that it wraps.
+        match error.downcast_ref().and_then(io::Error::get_ref) {
+            Some(wrapped) => Some(wrapped as &(dyn Error + 'static)),
+            None => error.source(),
+        }
+    })
+}
+
+/// Returns whether an error means that the host lacks a resource, or is broken.
+#[cfg(target_os = "linux")]
+pub fn is_host_failure(error: &io::Error) -> bool {
+    use io::ErrorKind::{OutOfMemory, QuotaExceeded, StorageFull};
+
+    matches!(error.kind(), StorageFull | QuotaExceeded | OutOfMemory)
+        || matches!(
+            error.raw_os_error(),
+            Some(libc::EIO | libc::EUCLEAN | libc::EMFILE | libc::ENFILE)
+        )
+}
 
 /// Displays `error: cause: cause of the cause`. A cause that the text already contains is omitted.
 pub struct ErrorChain<'a>(pub &'a dyn Error);

@@ -60,7 +60,7 @@ use tokio::sync::Mutex;
 use wharfie_model::id::ContainerId;
 use wharfie_model::sha256::Sha256;
 use wharfie_model::time::Timestamp;
-use wharfie_model::volume::{STORAGE_UNAVAILABLE, VolumeSpec};
+use wharfie_model::volume::VolumeSpec;
 use wharfie_sys::tasks::blocking;
 use wharfie_sys::{durable, if_exists};
 
@@ -700,7 +700,7 @@ pub enum VolumeError {
     Subpath { subpath: String, source: io::Error },
     #[error("the subpath `{subpath}` points outside the volume")]
     SubpathOutside { subpath: String },
-    #[error("{STORAGE_UNAVAILABLE}: {reason}")]
+    #[error("the storage is unavailable: {reason}")]
     Unavailable { reason: String },
     #[error("{path} is in use")]
     Busy { path: PathBuf },

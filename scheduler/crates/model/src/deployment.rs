@@ -75,6 +75,8 @@ pub enum DeploymentOutcome {
     InProgress,
     /// Another deployment started before this one finished.
     Superseded,
+    /// A user paused it or rolled it back; holds the service and the reason.
+    Canceled(String),
     /// The deployment failed; holds the service and the reason.
     Failed(String),
 }

@@ -55,6 +55,7 @@ pub mod notation;
 pub mod plugin;
 pub mod pre_start;
 pub mod quantity;
+pub mod reason;
 pub mod rebalance;
 pub mod restart;
 pub mod rollout;

@@ -12,6 +12,7 @@
 //! continues where the last one stopped. The serialized names of the phases are Swarm's.
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -21,16 +22,45 @@ use super::id::{ContainerId, TaskId};
 use super::task::Task;
 use super::time::Timestamp;
 
-/// The reason recorded for an update that was paused on request rather than by a failure.
-pub const PAUSED_BY_USER: &str = "by the user";
+/// The reason for a pause, a rollback or a partial success.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RolloutReason {
+    #[default]
+    None,
+    PausedByUser,
+    RolledBackByUser,
+    /// Something has failed, or has kept the update from completing. The text is only displayed.
+    Failure(String),
+}
+
+impl RolloutReason {
+    /// Returns whether a user has asked for the pause or the rollback.
+    pub fn is_request(&self) -> bool {
+        match self {
+            Self::PausedByUser | Self::RolledBackByUser => true,
+            Self::None | Self::Failure(_) => false,
+        }
+    }
+}
+
+impl fmt::Display for RolloutReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::None => "",
+            Self::PausedByUser => "by the user",
+            Self::RolledBackByUser => "requested by the user",
+            Self::Failure(text) => text,
+        })
+    }
+}
 
 /// The progress of a service towards its current version.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Rollout {
     pub phase: RolloutPhase,
-    /// Reason for a pause, a rollback or a partial success, for display.
-    pub reason: String,
+    pub reason: RolloutReason,
     /// Start of the current phase: the deployment, its resumption, or the rollback.
     pub started_at: Timestamp,
     /// The number of tasks created before the phase started. A leader's clock may go backward, so
@@ -196,15 +226,15 @@ impl Rollout {
     /// Returns whether every container was updated. A partial success has a reason, and keeps old
     /// containers.
     pub fn has_succeeded(&self) -> bool {
-        self.phase == RolloutPhase::Completed && self.reason.is_empty()
+        self.phase == RolloutPhase::Completed && self.reason == RolloutReason::None
     }
 
     /// Returns whether the update completed with failures that its settings tolerate.
     pub fn is_partial_success(&self) -> bool {
-        self.phase == RolloutPhase::Completed && !self.reason.is_empty()
+        self.phase == RolloutPhase::Completed && self.reason != RolloutReason::None
     }
 
-    pub(crate) fn enter(&mut self, phase: RolloutPhase, reason: String, start: PhaseStart) {
+    pub(crate) fn enter(&mut self, phase: RolloutPhase, reason: RolloutReason, start: PhaseStart) {
         // The outage that a failed update has caused lasts until the next one succeeds.
         self.has_replaced &= self.is_unfinished_update() && phase == RolloutPhase::Updating;
         if self.is_finished() {
@@ -229,7 +259,7 @@ impl Rollout {
         if self.phase == RolloutPhase::RolledBack {
             self.enter(RolloutPhase::RollingBack, self.reason.clone(), start);
         } else {
-            self.enter(RolloutPhase::Updating, String::new(), start);
+            self.enter(RolloutPhase::Updating, RolloutReason::None, start);
         }
         self.is_promoted = true;
     }
@@ -255,12 +285,12 @@ impl Rollout {
 
     /// Completes the rollout of a job immediately, since it has nothing to wait for.
     pub fn complete_at_once(&mut self, start: PhaseStart) {
-        self.enter(RolloutPhase::Completed, String::new(), start);
+        self.enter(RolloutPhase::Completed, RolloutReason::None, start);
         self.ended_at = Some(start.at);
     }
 
     /// Records the end of the rollout.
-    pub fn end(&mut self, phase: RolloutPhase, reason: String, now: Timestamp) {
+    pub fn end(&mut self, phase: RolloutPhase, reason: RolloutReason, now: Timestamp) {
         self.phase = phase;
         self.reason = reason;
         self.ended_at = Some(now);

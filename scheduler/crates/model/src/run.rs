@@ -4,6 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::id::ContainerId;
+use super::reason::ReasonCode;
 use super::task::LastFailure;
 use super::time::Timestamp;
 
@@ -17,6 +18,9 @@ pub struct Exit {
     pub finished_at: Timestamp,
     /// The reason why the program could not be started, or why its exit code is unknown.
     pub error: Option<String>,
+    /// The same reason, for decisions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error_code: Option<ReasonCode>,
 }
 
 /// A removed container whose log is kept.

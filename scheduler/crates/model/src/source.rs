@@ -19,9 +19,6 @@ use super::time::Timestamp;
 /// The number of digits with which a commit is shown.
 const SHORT_COMMIT_LEN: usize = 12;
 
-/// The error of a commit whose rollout had begun when its source was paused. Its result is unknown.
-pub const PAUSED_DURING_ROLLOUT: &str = "the source was paused during the rollout";
-
 /// A source in the replicated state.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Source {
@@ -117,6 +114,9 @@ pub struct FinishedSync {
     pub request: u64,
     /// The reason in one line, if it has failed.
     pub error: Option<String>,
+    /// Whether its source was paused during its rollout, so that its result is unknown.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub was_paused: bool,
     /// The end of the output of `up`.
     pub log: String,
 }

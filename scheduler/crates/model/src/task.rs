@@ -20,8 +20,8 @@ use super::fencing::Autonomy;
 use super::id::{ContainerId, NodeId, ServiceId, TaskId};
 use super::network::Attachment;
 use super::quantity::plural;
+use super::reason::ReasonCode;
 use super::time::Timestamp;
-use super::volume::STORAGE_UNAVAILABLE;
 
 /// Rarely used fields are boxed: a cluster may have a million tasks.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -84,7 +84,7 @@ impl Task {
     pub fn is_draining_idle(&self) -> bool {
         self.desired >= DesiredState::Shutdown
             && self.status.state == TaskState::Running
-            && self.status.reason == DRAINING_IDLE
+            && self.status.is_due_to(ReasonCode::DrainingIdle)
     }
 
     /// Returns the host ports that the slot's next run should keep. A task that never started passes
@@ -171,13 +171,6 @@ pub enum DesiredState {
     Remove,
 }
 
-/// The reason in the status of a container that waits for its connections to close.
-pub const DRAINING: &str = "draining connections";
-/// Replaces [`DRAINING`] once all remaining connections have been idle for a moment.
-pub const DRAINING_IDLE: &str = "draining idle connections";
-/// The reason in the status of a running container whose process has begun to exit.
-pub const EXITING: &str = "exiting";
-
 /// The default of [`StopRequest::drain`].
 pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -234,6 +227,9 @@ pub struct TaskStatus {
     pub at: Timestamp,
     /// Reason for the state, for display; never empty unless the task is running.
     pub reason: String,
+    /// The reason for decisions, which never read the text.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason_code: Option<ReasonCode>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exit_code: Option<i32>,
     /// The kind of failure, for a failed task.
@@ -276,6 +272,7 @@ impl TaskStatus {
             state,
             at,
             reason: reason.into(),
+            reason_code: None,
             exit_code: None,
             fault: None,
             oom_killed: false,
@@ -310,24 +307,17 @@ impl TaskStatus {
     }
 
     /// Returns whether the task failed to start because its host lacks a resource or is broken.
-    ///
-    /// Such errors come from several processes and programs. All they have in common is the text of
-    /// their `errno`, in upper or lower case.
     pub fn is_host_failure(&self) -> bool {
-        const HOST_ERRORS: [&str; 8] = [
-            STORAGE_UNAVAILABLE,
-            "no space left on device",
-            "quota exceeded",
-            "input/output error",
-            "structure needs cleaning",
-            "cannot allocate memory",
-            "too many open files",
-            "already in use on the host",
-        ];
-        self.has_failed_to_start() && {
-            let reason = self.reason.to_ascii_lowercase();
-            HOST_ERRORS.iter().any(|text| reason.contains(text))
-        }
+        self.has_failed_to_start() && self.is_due_to(ReasonCode::HostFailure)
+    }
+
+    /// Returns whether the task has no node for a reason that time alone does not resolve.
+    pub fn is_unschedulable(&self) -> bool {
+        self.is_due_to(ReasonCode::Unschedulable)
+    }
+
+    pub fn is_due_to(&self, code: ReasonCode) -> bool {
+        self.reason_code == Some(code)
     }
 
     /// Returns the next status of the same container, or the first status of its successor. Only a
@@ -342,11 +332,6 @@ impl TaskStatus {
         }
         next
     }
-}
-
-/// Returns whether a start error means that the owner of a shared namespace exited at that moment.
-pub fn is_lost_namespace(start_error: &str) -> bool {
-    start_error.contains("cannot join namespace") && start_error.contains("no such")
 }
 
 /// The kind of a failure.

@@ -11,9 +11,6 @@ use super::id::NodeId;
 use super::lease::Leases;
 use super::time::Timestamp;
 
-/// Begins the error of a node that cannot use shared storage or a volume plugin.
-pub const STORAGE_UNAVAILABLE: &str = "the storage is unavailable";
-
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]

@@ -98,7 +98,10 @@ fn a_missing_image_leaves_the_old_version_running() {
         .clone();
     let paused = "container 1: no such image";
     assert_eq!(
-        (service.rollout.phase, service.rollout.reason.as_str()),
+        (
+            service.rollout.phase,
+            service.rollout.reason.to_string().as_str()
+        ),
         (wharfie_model::rollout::RolloutPhase::Paused, paused)
     );
     // The same `up` resumes the update when the image exists.

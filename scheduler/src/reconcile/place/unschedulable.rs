@@ -6,30 +6,12 @@ use std::fmt;
 use wharfie_model::container::Protocol;
 use wharfie_model::data::Data;
 use wharfie_model::quantity::{Bytes, Cpus};
+use wharfie_model::reason::ReasonCode;
 
 use crate::reconcile::data::LostData;
 
 /// The message prefix used when the reason applies to the container, whatever the node.
 const NO_NODE: &str = "no node can run it";
-/// The message prefix used when all nodes reject a container, as in `0/2 nodes available`.
-const NONE_AVAILABLE: &str = "0/";
-/// The message prefix used when a container is tied to a node that rejects it.
-const OWN_NODE: &str = "its node cannot run it";
-/// The message prefix used when a container is waiting for lost data.
-const DATA_LOST: &str = "the data of ";
-const COPIED: &str = "has been copied";
-
-/// Returns whether a pending task's reason is one that time alone does not resolve.
-pub fn is_refusal(reason: &str) -> bool {
-    [NO_NODE, NONE_AVAILABLE, OWN_NODE, DATA_LOST]
-        .iter()
-        .any(|prefix| reason.starts_with(prefix))
-}
-
-/// Returns whether a pending task is only waiting for a backup, restore or move of its volume.
-pub(crate) fn is_waiting_for_copy(reason: &str) -> bool {
-    reason.ends_with(COPIED)
-}
 
 /// Reason why a container has no node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -155,6 +137,19 @@ impl IneligibleReason {
 }
 
 impl Unschedulable {
+    pub(crate) fn code(&self) -> Option<ReasonCode> {
+        match self {
+            Self::NoNodes | Self::VolumeBeingRemoved { .. } | Self::ContainerAwaited { .. } => None,
+            Self::VolumeBeingCopied { .. } => Some(ReasonCode::VolumeBeingCopied),
+            Self::NodeAwaited { .. }
+            | Self::DataLost(_)
+            | Self::Constraint { .. }
+            | Self::JoinedOnDifferentNodes { .. }
+            | Self::Refused(_)
+            | Self::RefusedByOwnNode(_) => Some(ReasonCode::Unschedulable),
+        }
+    }
+
     /// Counts the reasons of all nodes. Nodes that lack the same resource are counted together,
     /// with the largest amount free on any of them.
     pub(super) fn summarize(reasons: impl Iterator<Item = IneligibleReason>) -> Self {
@@ -235,7 +230,7 @@ impl fmt::Display for Unschedulable {
                 write!(f, "waiting until container {container} has a node")
             }
             Self::VolumeBeingCopied { volume } => {
-                write!(f, "waiting until volume {volume} {COPIED}")
+                write!(f, "waiting until volume {volume} has been copied")
             }
             Self::NodeAwaited { node } => write!(
                 f,
@@ -244,7 +239,7 @@ impl fmt::Display for Unschedulable {
             ),
             Self::DataLost(LostData { data, node }) => {
                 let name = data.name();
-                write!(f, "{DATA_LOST}{data} was lost on node {node}: ")?;
+                write!(f, "the data of {data} was lost on node {node}: ")?;
                 match data {
                     Data::Volume { .. } => {
                         write!(
@@ -272,14 +267,16 @@ impl fmt::Display for Unschedulable {
             ),
             Self::Refused(reasons) => {
                 let nodes: usize = reasons.values().sum();
-                write!(f, "{NONE_AVAILABLE}{nodes} nodes available: ")?;
+                write!(f, "0/{nodes} nodes available: ")?;
                 for (number, (reason, count)) in by_count(reasons).into_iter().enumerate() {
                     let comma = if number == 0 { "" } else { ", " };
                     write!(f, "{comma}{count} {reason}")?;
                 }
                 Ok(())
             }
-            Self::RefusedByOwnNode(reason) => write!(f, "{OWN_NODE}: {}", reason.explain()),
+            Self::RefusedByOwnNode(reason) => {
+                write!(f, "its node cannot run it: {}", reason.explain())
+            }
         }
     }
 }

@@ -16,7 +16,7 @@
 //! otherwise it counts after repeated failures or at its deadline.
 
 use wharfie_model::quantity::plural;
-use wharfie_model::rollout::{PhaseStart, RolloutPhase};
+use wharfie_model::rollout::{PhaseStart, RolloutPhase, RolloutReason};
 use wharfie_model::service::{FailureAction, Service};
 use wharfie_model::task::HealthStatus;
 use wharfie_model::time::Timestamp;
@@ -34,7 +34,7 @@ pub(super) enum RolloutOutcome {
     },
     /// Completed. The reason lists tolerated failures.
     Succeeded {
-        reason: String,
+        reason: RolloutReason,
     },
     Failed {
         reason: String,
@@ -87,7 +87,7 @@ pub(super) fn of(
             return RolloutOutcome::Failed { reason, cause };
         }
         if exited::is_replaced(state, service) {
-            let reason = String::new();
+            let reason = RolloutReason::None;
             return RolloutOutcome::Succeeded { reason };
         }
     }
@@ -97,7 +97,7 @@ pub(super) fn of(
         };
     }
     let Some(first) = tally.failures.first() else {
-        let reason = String::new();
+        let reason = RolloutReason::None;
         return RolloutOutcome::Succeeded { reason };
     };
     let may_recover = tally
@@ -120,6 +120,7 @@ pub(super) fn of(
         let cause = first.cause;
         return RolloutOutcome::Failed { reason, cause };
     }
+    let reason = RolloutReason::Failure(reason);
     RolloutOutcome::Succeeded { reason }
 }
 
@@ -280,9 +281,10 @@ pub(super) fn write(
             RolloutPhase::RollingBack | RolloutPhase::RollbackPaused,
         ) => {
             // The reason for the rollback stays, with the failures of the rollback.
-            let why = match reason.as_str() {
-                "" => service.rollout.reason.clone(),
-                failed => format!("{} ({failed})", service.rollout.reason),
+            let why = if reason == RolloutReason::None {
+                service.rollout.reason.clone()
+            } else {
+                RolloutReason::Failure(format!("{} ({reason})", service.rollout.reason))
             };
             changed.rollout.end(RolloutPhase::RolledBack, why, now);
         }
@@ -294,9 +296,11 @@ pub(super) fn write(
                 "{reason} (during the rollback caused by: {})",
                 service.rollout.reason
             );
-            changed
-                .rollout
-                .end(RolloutPhase::RollbackPaused, reason, now);
+            changed.rollout.end(
+                RolloutPhase::RollbackPaused,
+                RolloutReason::Failure(reason),
+                now,
+            );
         }
         (RolloutOutcome::Failed { reason, cause }, _) => {
             let update = service.spec.update.as_ref();
@@ -312,7 +316,7 @@ pub(super) fn write(
                     format!("{reason}; no node could run the previous version either")
                 }
                 FailureCause::Version => {
-                    let back = service.rolled_back(reason.clone(), start);
+                    let back = service.rolled_back(RolloutReason::Failure(reason.clone()), start);
                     match back.map(|back| break_cycles(state, back)) {
                         Some(Ok(back)) => return Some(back),
                         Some(Err(cycle)) => format!(
@@ -322,7 +326,9 @@ pub(super) fn write(
                     }
                 }
             };
-            changed.rollout.end(RolloutPhase::Paused, reason, now);
+            changed
+                .rollout
+                .end(RolloutPhase::Paused, RolloutReason::Failure(reason), now);
         }
     }
     Some(changed)

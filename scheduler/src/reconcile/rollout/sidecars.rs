@@ -3,6 +3,7 @@
 //! Their new version was started only because the owner's health check might need it. It may not
 //! work with the old owner, to which they now return.
 
+use wharfie_model::rollout::RolloutReason;
 use wharfie_model::service::Service;
 
 use super::cycles::break_cycles;
@@ -35,7 +36,7 @@ pub(super) fn roll_back(draft: &mut Draft<'_>, owner: &Service) {
     // A sidecar whose previous version would form a dependency cycle stays as it is.
     let reverted: Vec<Service> = (state.stack_services(owner.stack.as_deref().unwrap_or_default()))
         .filter(|sidecar| was_updated_early(sidecar))
-        .filter_map(|sidecar| sidecar.rolled_back(reason.clone(), start))
+        .filter_map(|sidecar| sidecar.rolled_back(RolloutReason::Failure(reason.clone()), start))
         .filter_map(|back| break_cycles(state, back).ok())
         .collect();
     for mut back in reverted {

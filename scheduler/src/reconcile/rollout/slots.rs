@@ -22,7 +22,6 @@ use wharfie_model::time::Timestamp;
 use super::order;
 use crate::reconcile::disruption::{self, BudgetError};
 use crate::reconcile::gate::{self, Gate, wave};
-use crate::reconcile::place::unschedulable::is_refusal;
 use crate::reconcile::place::{Displaced, IneligibleReason};
 use crate::reconcile::{restart, slot};
 use crate::state::State;
@@ -81,7 +80,7 @@ impl Slot {
     /// will change, so a drain does not wait for it.
     pub(super) fn is_evicted(&self, service: &Service) -> bool {
         let is_refused = |new: &Arc<Task>| {
-            new.status.state == TaskState::Pending && is_refusal(&new.status.reason)
+            new.status.state == TaskState::Pending && new.status.is_unschedulable()
         };
         let is_updating =
             !service.rollout.has_ended() && service.rollout.phase != RolloutPhase::Deploying;

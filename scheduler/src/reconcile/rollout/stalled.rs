@@ -7,12 +7,12 @@
 use std::sync::Arc;
 
 use wharfie_model::node::{Availability, NodeStatus};
-use wharfie_model::rollout::RolloutPhase;
+use wharfie_model::rollout::{RolloutPhase, RolloutReason};
 use wharfie_model::service::Service;
 use wharfie_model::task::{DesiredState, Task, TaskState, WaitsFor};
 
 use super::{pause, restore_lost_slots};
-use crate::reconcile::place::{self, unschedulable};
+use crate::reconcile::place;
 use crate::reconcile::slot;
 use crate::state::{Draft, State};
 
@@ -52,7 +52,7 @@ pub(super) fn pause_if_down(draft: &mut Draft<'_>, service: &Service) -> bool {
 
 fn pause_for(draft: &mut Draft<'_>, service: &Service, new: &Task) -> Service {
     let reason = format!("container {}: {}", new.slot, new.status.reason);
-    pause(draft, service, reason);
+    pause(draft, service, RolloutReason::Failure(reason));
     let paused = draft.state().service(&service.id);
     paused.map_or(service, AsRef::as_ref).clone()
 }
@@ -63,9 +63,7 @@ fn refused(state: &State, service: &Service) -> Vec<Arc<Task>> {
         return Vec::new();
     }
     let is_refused = |new: &&Arc<Task>| {
-        new.version == service.version
-            && slot::is_held_back(new)
-            && unschedulable::is_refusal(&new.status.reason)
+        new.version == service.version && slot::is_held_back(new) && new.status.is_unschedulable()
     };
     (slot::last_tasks(state, service).filter(is_refused).cloned()).collect()
 }

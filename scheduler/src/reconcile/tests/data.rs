@@ -14,7 +14,7 @@ use wharfie_model::task::{Task, TaskState, TaskStatus};
 use wharfie_model::task_report::{FormerPath, Report};
 use wharfie_model::volume::VolumeSpec;
 
-use super::fleet::{Fate, Fleet};
+use super::fleet::{FULL, Fate, Fleet};
 use crate::control_plane::CommandError;
 use crate::control_plane::command::{
     Command, CopyStep, Dependents, DeployOptions, Force, Orphans, Start, Volumes,
@@ -328,7 +328,7 @@ fn plan_and_why_name_the_data_of_a_container() {
 fn neither_a_full_disk_nor_a_shutdown_moves_a_container_away_from_its_data() {
     for kind in KINDS {
         let mut fleet = with_db(kind);
-        fleet.rejecting.insert("n1", "No space left on device");
+        fleet.rejecting.insert("n1", FULL);
         up(&mut fleet, &format!("db v2 {kind}"), "");
         fleet.node("n1", |node| {
             node.health.handover = Some(Handover::InProgress)

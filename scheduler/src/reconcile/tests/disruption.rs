@@ -117,7 +117,10 @@ fn an_update_that_waits_too_long_is_paused() {
         fleet.run(601);
         let rollout = fleet.rollout("db");
         assert_eq!(rollout.phase, RolloutPhase::Paused, "{action}");
-        assert_eq!(rollout.reason, format!("container 1 timed out {WAITING}"));
+        assert_eq!(
+            rollout.reason.to_string(),
+            format!("container 1 timed out {WAITING}")
+        );
     }
 }
 

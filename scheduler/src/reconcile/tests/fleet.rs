@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use wharfie_model::id::{NodeId, TaskId};
 use wharfie_model::node::{Availability, Node, NodeStatus};
+use wharfie_model::reason::ReasonCode;
 use wharfie_model::rollout::Rollout;
 use wharfie_model::stack::Stack;
 use wharfie_model::task::{DesiredState, Health, HealthStatus, Task, TaskState, TaskStatus};
@@ -22,6 +23,9 @@ use crate::reconcile::{ReconcileCache, observe, reconcile, restart, slot};
 use crate::state::draft::IdGenerator;
 use crate::state::load::LoadHistory;
 use crate::state::{Batch, Change, Draft, State, is_on_node};
+
+/// The error in [`Fleet::rejecting`] that nodes report as a failure of their host.
+pub(super) const FULL: &str = "cannot create the container: No space left on device (os error 28)";
 
 /// How all containers with an image fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -351,7 +355,10 @@ impl Fleet {
             && task.desired <= DesiredState::Running
             && state < TaskState::Ready
         {
-            let status = Box::new(TaskStatus::new(TaskState::Rejected, self.now, *error));
+            let status = Box::new(TaskStatus {
+                reason_code: (*error == FULL).then_some(ReasonCode::HostFailure),
+                ..TaskStatus::new(TaskState::Rejected, self.now, *error)
+            });
             let is_due = task.start_after <= self.now;
             return is_due.then(|| Change::Observe(task.id.clone(), status));
         }

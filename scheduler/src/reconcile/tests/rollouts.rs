@@ -9,6 +9,7 @@ use wharfie_model::task::{Task, TaskState, TaskStatus};
 use wharfie_model::time::Timestamp;
 
 use super::fleet::{Fate, Fleet, Leader};
+use crate::alerts;
 use crate::control_plane::command::{Command, DeployOptions, Recreate};
 use crate::control_plane::tests::world::{rollback_of, stack};
 use crate::control_plane::{CommandError, history};
@@ -621,6 +622,44 @@ fn scaling_does_not_resume_a_paused_update() {
     fleet.settle();
     assert_eq!(fleet.rollout("web").phase, RolloutPhase::Paused);
     assert_eq!(fleet.serving("web"), "1:v1 2:v1 3:v1");
+}
+
+fn has_update_alert(fleet: &Fleet) -> bool {
+    let firing = alerts::firing(&fleet.state, fleet.now, |_| None);
+    firing.iter().any(|alert| alert.key == "update/shop")
+}
+
+#[test]
+fn a_failed_update_raises_its_alert_whatever_its_containers_say() {
+    let mut fleet = Fleet::new("n1");
+    fleet.up("web v1 or-else rollback");
+    fleet.run(60);
+    fleet.rejecting.insert("n1", "canceled by the user");
+    fleet.up("web v2 or-else rollback");
+    fleet.run(60);
+    let rolled_back = "1:v1 | rollback_completed: container 1: canceled by the user";
+    assert_eq!(shown(&fleet), rolled_back);
+    assert!(has_update_alert(&fleet));
+}
+
+#[test]
+fn an_update_that_the_user_pauses_or_aborts_raises_no_alert() {
+    let mut fleet = updated("x3 one-by-one", &[], Leader::Stays);
+    let pause = Command::PauseRollout {
+        stack: "shop".into(),
+        services: Vec::new(),
+    };
+    let abort = Command::AbortRollout {
+        stack: "shop".into(),
+        services: Vec::new(),
+        by: "ann".into(),
+    };
+    for command in [pause, abort] {
+        fleet.command(command).unwrap();
+        fleet.settle();
+        fleet.run(60);
+        assert!(!has_update_alert(&fleet), "{}", shown(&fleet));
+    }
 }
 
 #[test]

@@ -6,12 +6,10 @@ use wharfie_model::node_health::{DiskPressure, DiskProblem, Handover, HostProble
 use wharfie_model::rollout::RolloutPhase;
 use wharfie_model::task_report::{HealthReport, Report};
 
-use super::fleet::{Fate, Fleet, Leader};
+use super::fleet::{FULL, Fate, Fleet, Leader};
 use crate::reconcile::node_conditions::NodeConditions;
 use crate::status::ServicePhase;
 use crate::why;
-
-const FULL: &str = "cannot create the container: No space left on device (os error 28)";
 
 fn report(fleet: &mut Fleet, node: &str, problems: HostProblems, seconds_ahead: u64) {
     let sent_at = fleet.now.plus(Duration::from_secs(seconds_ahead));
@@ -229,8 +227,7 @@ fn a_pull_that_fails_just_after_the_image_has_returned_is_retried() {
 #[test]
 fn a_single_replica_leaves_a_node_on_which_its_image_does_not_fit() {
     let mut fleet = Fleet::new("n1\nn2");
-    let reason = "no space left on device while unpacking layer";
-    fleet.rejecting.insert("n1", reason);
+    fleet.rejecting.insert("n1", FULL);
     fleet.up("web v1");
     assert_eq!(fleet.shown(), "n1: | n2: web.1");
 }
@@ -268,7 +265,7 @@ fn a_full_disk_fails_a_global_update_only_after_the_other_nodes_have_it() {
     fleet.up("web v2 global");
     fleet.run(60);
     assert_eq!(fleet.serving("web"), "1:v1 2:v2 3:v2");
-    let reason = &fleet.rollout("web").reason;
+    let reason = fleet.rollout("web").reason.to_string();
     assert!(reason.starts_with("container 1 on node n1: "), "{reason}");
 }
 

@@ -3,7 +3,7 @@ use std::sync::Arc;
 use wharfie_model::container::{Mount, MountSource};
 use wharfie_model::id::NodeId;
 use wharfie_model::node::Node;
-use wharfie_model::rollout::Rollout;
+use wharfie_model::rollout::{Rollout, RolloutReason};
 use wharfie_model::service::{
     Dependency, DependencyCondition, RestartCondition, RestartPolicy, ServiceMode, ServiceSpec,
 };
@@ -112,7 +112,7 @@ fn service<'a>(name: &str, words: impl Iterator<Item = &'a str>) -> Service {
                 ("paused", _) => {
                     service.rollout = Rollout {
                         phase: RolloutPhase::Paused,
-                        reason: "it fails".into(),
+                        reason: RolloutReason::Failure("it fails".into()),
                         ..Rollout::default()
                     }
                 }

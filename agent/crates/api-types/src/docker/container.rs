@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use wharfie_model::task::HealthStatus;
 
 use super::config::EndpointAddresses;
 use super::go::{is_zero, null_is_default, without_nulls};
@@ -36,6 +37,9 @@ pub struct ContainerSummary {
     pub state: String,
     /// `Up 2 minutes (healthy)`
     pub status: String,
+    /// The exit code of a container in the state `exited`. Not in Docker.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub exit_code: Option<i32>,
     #[serde(deserialize_with = "null_is_default")]
     pub host_config: HostConfigSummary,
     #[serde(deserialize_with = "null_is_default")]
@@ -86,6 +90,16 @@ impl ContainerSummary {
     /// Returns whether the container is running, as far as is known. For a stale container, the API reports why a command fails.
     pub fn is_running(&self) -> bool {
         self.state == "running" || self.is_stale()
+    }
+
+    /// Returns the result of the health check, if the container is running and has one.
+    pub fn health_status(&self) -> Option<HealthStatus> {
+        match (self.state.as_str(), self.health.status.as_str()) {
+            ("running", "starting") => Some(HealthStatus::Starting),
+            ("running", "healthy") => Some(HealthStatus::Healthy),
+            ("running", "unhealthy") => Some(HealthStatus::Unhealthy),
+            _ => None,
+        }
     }
 
     pub fn is_paused(&self) -> bool {

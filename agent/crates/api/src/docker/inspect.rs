@@ -117,6 +117,7 @@ pub(crate) fn summary(view: &View<'_>) -> ContainerSummary {
         labels: view.labels.clone(),
         state: listed_state.to_owned(),
         status,
+        exit_code: (view.phase == Phase::Exited).then(|| last_ended_run.map_or(0, shown_exit_code)),
         host_config: HostConfigSummary {
             network_mode: host_config(view).network_mode,
             annotations: spec.annotations.clone(),

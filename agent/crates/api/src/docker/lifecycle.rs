@@ -9,14 +9,14 @@ use std::time::Duration;
 use http::StatusCode;
 use scheduler::control_plane::command::{RunningContainers, Volumes};
 use scheduler::control_plane::{Command, CommandError};
-use scheduler::reconcile::place::unschedulable;
 use scheduler::reconcile::{data, slot};
 use scheduler::state::State;
 use wharfie_api_types::x::container::FreezerState;
 use wharfie_model::id::{ContainerId, TaskId};
 use wharfie_model::node::NodeState;
+use wharfie_model::reason::ReasonCode;
 use wharfie_model::service::ServiceMode;
-use wharfie_model::task::{DesiredState, StopRequest, Task, TaskState};
+use wharfie_model::task::{DesiredState, StopRequest, Task, TaskState, TaskStatus};
 use wharfie_node::host::ObjectRef;
 use wharfie_runtime::spec::parse_signal;
 
@@ -356,9 +356,7 @@ pub(super) async fn wait_until_ready(
         }
         match state.container(id) {
             None => Some(Err(EngineError::NoSuchContainer(id.to_string()))),
-            Some(task) if task.status.state.is_terminal() => {
-                Some(Err(start_error(&task.status.reason)))
-            }
+            Some(task) if task.status.state.is_terminal() => Some(Err(start_error(&task.status))),
             Some(task) if task.status.state >= TaskState::Ready => Some(Ok(())),
             Some(task) => refusal(state, task).map(Err),
         }
@@ -430,7 +428,7 @@ async fn wait_until_started(
 fn refusal(state: &State, task: &Task) -> Option<EngineError> {
     let service = state.service_of(task).filter(|it| it.is_standalone())?;
     let reason = &task.status.reason;
-    if task.status.state != TaskState::Pending || !unschedulable::is_refusal(reason) {
+    if task.status.state != TaskState::Pending || !task.status.is_unschedulable() {
         return None;
     }
     let elsewhere = service.spec.container.named_volumes().find_map(|name| {
@@ -452,24 +450,16 @@ fn start_result(task: &Arc<Task>) -> Option<Result<(), EngineError>> {
     if status.started_at.is_some() || status.state == TaskState::Running {
         return Some(Ok(()));
     }
-    status
-        .state
-        .is_terminal()
-        .then(|| Err(start_error(&status.reason)))
+    status.state.is_terminal().then(|| Err(start_error(status)))
 }
 
 /// Builds a start error. The docker CLI derives its exit code from the message, and Docker responds
 /// to bad commands with 400.
-fn start_error(reason: &str) -> EngineError {
-    let command_errors = [
-        "executable file not found",
-        "no such file or directory",
-        "permission denied",
-    ];
-    if command_errors.iter().any(|text| reason.contains(text)) {
-        bad_request(reason)
+fn start_error(status: &TaskStatus) -> EngineError {
+    if status.is_due_to(ReasonCode::UnusableFile) {
+        bad_request(status.reason.as_str())
     } else {
-        EngineError::Internal(reason.to_owned())
+        EngineError::Internal(status.reason.clone())
     }
 }
 

@@ -43,8 +43,8 @@ fn the_error_message_of_a_registry_is_shortened_to_one_line() {
 fn a_certificate_error_is_found_within_nested_io_errors() {
     let invalid = rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer);
     let deep = std::io::Error::other(std::io::Error::other(invalid));
-    assert!(is_certificate_error(&deep));
-    assert!(!is_certificate_error(&std::io::Error::other("reset")));
+    assert!(is_untrusted(&deep));
+    assert!(!is_untrusted(&std::io::Error::other("reset")));
 }
 
 #[tokio::test(start_paused = true)]

@@ -87,6 +87,7 @@ impl SimulatedHost {
                 started_at: Some(finished_at),
                 finished_at,
                 error: None,
+                error_code: None,
             },
         };
         let _ = self.event_tx.send(event).await;
@@ -123,10 +124,7 @@ impl Host for SimulatedHost {
 
     async fn execute(&self, op: &Op) -> Result<Done, OpError> {
         if self.fails(op.name()) {
-            return Err(OpError {
-                reason: "simulated failure".to_owned(),
-                exit_code: None,
-            });
+            return Err(OpError::new("simulated failure"));
         }
         if matches!(op, Op::Start(_)) {
             drop(self.start_gate.lock().await);
@@ -135,10 +133,7 @@ impl Host for SimulatedHost {
             Op::Prepare(run) => {
                 let image = &run.task.spec.image;
                 if let Some(reason) = self.script().missing_images.get(image) {
-                    return Err(OpError {
-                        reason: reason.clone(),
-                        exit_code: None,
-                    });
+                    return Err(OpError::new(reason.clone()));
                 }
                 let endless = self.script().endless_images.contains(image);
                 if endless {
@@ -170,6 +165,7 @@ impl Host for SimulatedHost {
                     started_at: Some(Timestamp::EPOCH),
                     finished_at: Timestamp::EPOCH,
                     error: None,
+                    error_code: None,
                 };
                 // The test names the task after its container.
                 let task = TaskId::new(format!("{container}:1"));

@@ -177,6 +177,7 @@ fn draw_container(left: &str, state: &str) -> HostContainer {
         started_at: None,
         finished_at: second(0),
         error: None,
+        error_code: None,
     };
     let (state, stop) = state
         .split_once('!')
@@ -194,6 +195,7 @@ fn draw_container(left: &str, state: &str) -> HostContainer {
         "ended" => ContainerPhase::Ended(exit),
         "released" => ContainerPhase::Released(exit),
         "rejected" => ContainerPhase::Rejected {
+            reason_code: None,
             reason: "no such image".into(),
             at: second(0),
         },

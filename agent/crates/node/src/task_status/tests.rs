@@ -36,6 +36,7 @@ fn exit(code: i32) -> Exit {
         started_at: None,
         finished_at: Timestamp::EPOCH,
         error: None,
+        error_code: None,
     }
 }
 

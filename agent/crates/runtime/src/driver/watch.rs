@@ -214,6 +214,7 @@ pub(super) fn unknown_exit() -> Exit {
         error: Some(
             "its host restarted or its shim was killed, so the exit code is unknown".to_owned(),
         ),
+        error_code: None,
     }
 }
 

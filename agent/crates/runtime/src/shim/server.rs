@@ -17,6 +17,7 @@ use nix::sys::socket::MsgFlags;
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 use wharfie_model::fencing::LEASE_EXPIRED;
+use wharfie_model::reason::ReasonCode;
 use wharfie_model::run::Exit;
 use wharfie_model::time::Timestamp;
 use wharfie_sys::clock::wall_time;
@@ -496,18 +497,24 @@ impl Server {
     fn exit(&self, code: i32, oom_killed: bool) -> Exit {
         let (code, started_at, error) = match &self.stage {
             Stage::Running { at } => (code, Some(*at), None),
-            Stage::Failed(error) => (error.exit_code(), None, Some(error.message())),
+            Stage::Failed(error) => (error.exit_code(), None, Some(error)),
             Stage::Preparing { .. } | Stage::Waiting | Stage::Starting { .. } => (code, None, None),
+        };
+        let (error, error_code) = match error {
+            _ if self.has_lost_lease => (
+                Some(LEASE_EXPIRED.to_owned()),
+                Some(ReasonCode::LeaseExpired),
+            ),
+            Some(error) => (Some(error.message()), error.reason_code()),
+            None => (None, None),
         };
         Exit {
             code,
             oom_killed,
             started_at,
             finished_at: wall_time(),
-            error: self
-                .has_lost_lease
-                .then(|| LEASE_EXPIRED.to_owned())
-                .or(error),
+            error,
+            error_code,
         }
     }
 

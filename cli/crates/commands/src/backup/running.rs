@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use wharfie_api_types::docker::container::{ContainerSummary, Mount};
 use wharfie_client::Client;
+use wharfie_model::task::HealthStatus;
 use wharfie_output as output;
 
 use crate::error::CliError;
@@ -51,8 +52,9 @@ impl RunningBefore {
             .filter(|container| counts(container) && container.mounts.iter().any(is_copied));
         Ok(Self {
             ids: users.clone().map(|it| it.id.clone()).collect(),
-            healthy: (users
-                .filter(|it| it.status.contains("(healthy)") || it.state == "restarting"))
+            healthy: (users.filter(|user| {
+                user.health_status() == Some(HealthStatus::Healthy) || user.state == "restarting"
+            }))
             .map(|it| it.id.clone())
             .collect(),
         })
@@ -69,13 +71,13 @@ impl RunningBefore {
             let containers: Vec<ContainerSummary> = client.get("/containers/json?all=1").await?;
             let mut is_starting = false;
             for container in containers.iter().filter(|it| self.ids.contains(&it.id)) {
-                let (state, status) = (container.state.as_str(), &container.status);
+                let (state, health) = (container.state.as_str(), container.health_status());
                 let was_healthy = self.healthy.contains(&container.id);
-                if was_healthy && (state == "restarting" || status.contains("(unhealthy)")) {
+                if was_healthy && (state == "restarting" || health == Some(HealthStatus::Unhealthy))
+                {
                     return Ok(Some(container.name().to_owned()));
                 }
-                let is_checked =
-                    was_healthy && state == "running" && status.contains("(health: starting)");
+                let is_checked = was_healthy && health == Some(HealthStatus::Starting);
                 if is_checked && start.elapsed() > HEALTH_TIMEOUT {
                     return Ok(Some(container.name().to_owned()));
                 }
@@ -94,9 +96,7 @@ impl RunningBefore {
         let containers: Vec<ContainerSummary> = client.get("/containers/json?all=1").await?;
         let is_down = |container: &&ContainerSummary| {
             let is_up = matches!(container.state.as_str(), "running" | "paused");
-            self.ids.contains(&container.id)
-                && !is_up
-                && !container.status.starts_with("Exited (0)")
+            self.ids.contains(&container.id) && !is_up && container.exit_code != Some(0)
         };
         for container in containers.iter().filter(is_down) {
             let (name, status) = (container.name(), &container.status);

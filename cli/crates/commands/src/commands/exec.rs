@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::process::ExitCode;
 
-use hyper::Method;
+use hyper::{Method, StatusCode};
 use wharfie_api_types::docker::IdResponse;
 use wharfie_api_types::docker::config::CommandLine;
 use wharfie_api_types::docker::exec::{ExecCreate, ExecInspect, ExecStart};
@@ -85,13 +85,14 @@ impl Args {
             )
             .await
         {
-            Err(error) if error.to_string().ends_with("is not running") => {
+            Err(error) if container.is_paused() => return Err(error.into()),
+            Err(error) if error.status() == Some(StatusCode::CONFLICT.as_u16()) => {
                 let service = &self.target.name;
                 return Err(CliError::new(format!(
                     "service \"{service}\" is not running"
                 )));
             }
-            Err(error) if container.is_paused() => return Err(error.into()),
+
             created => created.map_err(exec_error)?,
         };
         if self.detach {

@@ -175,7 +175,9 @@ fn history_table(rows: &[DeploymentSummary], now: Timestamp) -> String {
                 DeploymentOutcome::Completed => "completed".to_owned(),
                 DeploymentOutcome::InProgress => "in progress".to_owned(),
                 DeploymentOutcome::Superseded => "superseded".to_owned(),
-                DeploymentOutcome::Failed(reason) => format!("failed: {reason}"),
+                DeploymentOutcome::Canceled(reason) | DeploymentOutcome::Failed(reason) => {
+                    format!("failed: {reason}")
+                }
             },
         ]);
     }

@@ -17,8 +17,9 @@ use std::time::Duration;
 
 use scheduler::status::{ContainerStatus, ServicePhase, ServiceStatus, StackStatus};
 use wharfie_model::id::{ContainerId, TaskId};
+use wharfie_model::reason::ReasonCode;
 use wharfie_model::rollout::RolloutPhase;
-use wharfie_model::task::{DesiredState, HealthStatus, TaskState, is_lost_namespace};
+use wharfie_model::task::{DesiredState, HealthStatus, TaskState};
 use wharfie_model::time::Timestamp;
 
 /// Number of restarts after which a container counts as failed. With backoff, this many restarts
@@ -38,7 +39,7 @@ pub(super) fn has_long_restart_delay(container: &ContainerStatus) -> bool {
 /// Returns whether a container failed to start because the owner of a shared namespace exited at
 /// that moment.
 pub(crate) fn has_lost_namespace(container: &ContainerStatus) -> bool {
-    (container.start_error.as_deref()).is_some_and(is_lost_namespace)
+    container.start_error_code == Some(ReasonCode::NamespaceLost)
 }
 
 /// Which services count as failed when they are in a crash loop.

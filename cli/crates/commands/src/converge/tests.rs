@@ -60,6 +60,7 @@ fn rollout(phase: RolloutPhase) -> RolloutStatus {
     RolloutStatus {
         phase,
         reason: String::new(),
+        is_paused_by_user: false,
         started_at: Timestamp::EPOCH,
         ended_at: None,
         updated: 0,

@@ -6,9 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use scheduler::status::{
     ContainerStatus, PullStatus, ResourceStatus, ServicePhase, ServiceStatus, StackStatus,
 };
+use wharfie_model::reason::ReasonCode;
 use wharfie_model::rollout::RolloutPhase;
 use wharfie_model::schedule::JobState;
-use wharfie_model::task::{DRAINING, DRAINING_IDLE, DesiredState, HealthStatus, TaskState};
+use wharfie_model::task::{DesiredState, HealthStatus, TaskState};
 
 use super::{EventStatus, ProgressEvent};
 use crate::converge::{Baseline, CrashLoopScope};
@@ -327,12 +328,16 @@ impl StatusDiff {
     /// Returns an event while replaced containers, which have no line of their own, wait for their clients.
     fn draining(&self, service: &ServiceStatus) -> Option<ProgressEvent> {
         let id = format!("Service {} (previous version)", service.name);
-        let has = |reason| (service.containers.iter()).any(|it| !it.current && it.reason == reason);
-        if has(DRAINING_IDLE) && service.phase == ServicePhase::Settled {
+        let replaced = service
+            .containers
+            .iter()
+            .filter(|container| !container.current);
+        let has = |code| replaced.clone().any(|old| old.reason_code == Some(code));
+        if has(ReasonCode::DrainingIdle) && service.phase == ServicePhase::Settled {
             let details = "idle connections in the background";
             return Some(event(id, "Draining", EventStatus::Done, details));
         }
-        if has(DRAINING) || has(DRAINING_IDLE) {
+        if has(ReasonCode::Draining) || has(ReasonCode::DrainingIdle) {
             return Some(event(
                 id,
                 "Draining",
@@ -513,7 +518,7 @@ impl StatusDiff {
                 EventStatus::Working,
                 String::new(),
             ),
-            TaskState::Starting if now.reason.starts_with("waiting ") => {
+            TaskState::Starting if now.reason_code == Some(ReasonCode::AwaitingPorts) => {
                 ("Starting", EventStatus::Working, now.reason.clone())
             }
             TaskState::Starting => ("Starting", EventStatus::Working, String::new()),

@@ -118,7 +118,9 @@ fn container(service: &str, shorthand: &str) -> ContainerStatus {
         waits_for_node: None,
         is_stale: false,
         is_suspended: false,
+        reason_code: None,
         start_error: None,
+        start_error_code: None,
         unhealthy_reason: None,
         warnings: Vec::new(),
     }
@@ -433,6 +435,7 @@ fn a_paused_rollout_is_reported_with_its_reason() {
     paused.services[0].rollout = Some(RolloutStatus {
         phase: RolloutPhase::Paused,
         reason: "it broke".to_owned(),
+        is_paused_by_user: false,
         started_at: Timestamp::EPOCH,
         ended_at: None,
         updated: 0,

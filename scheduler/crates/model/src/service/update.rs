@@ -11,7 +11,7 @@ use super::{
 use crate::canary::CanaryAnalysis;
 use crate::container::MountSource;
 use crate::content_template::is_template;
-use crate::rollout::{MIN_RUN, PhaseStart, RolloutPhase, min_run};
+use crate::rollout::{MIN_RUN, PhaseStart, RolloutPhase, RolloutReason, min_run};
 use crate::task::{DRAIN_TIMEOUT, StopRequest, Task};
 use crate::time::Timestamp;
 
@@ -33,7 +33,7 @@ impl Service {
             return;
         }
         self.rollout
-            .enter(RolloutPhase::Updating, String::new(), start);
+            .enter(RolloutPhase::Updating, RolloutReason::None, start);
     }
 
     /// Completes an update whose containers are serving but still monitored, because the next
@@ -42,7 +42,7 @@ impl Service {
     pub fn complete_early(&mut self, now: Timestamp) {
         if !self.rollout.is_finished() {
             self.rollout
-                .end(RolloutPhase::Completed, String::new(), now);
+                .end(RolloutPhase::Completed, RolloutReason::None, now);
         }
     }
 
@@ -52,7 +52,7 @@ impl Service {
         self.rollout.previous = None;
         self.anonymous_volumes = AnonymousVolumes::TakeOver;
         self.rollout
-            .enter(RolloutPhase::Updating, String::new(), start);
+            .enter(RolloutPhase::Updating, RolloutReason::None, start);
         self.rollout.mark_as_return();
     }
 
@@ -89,7 +89,7 @@ impl Service {
                 let goes_back = self.rollout.is_rollback() && self.traffic_rules().is_some();
                 let step = self.rollout.analysis.as_ref().map(|it| it.step);
                 self.rollout
-                    .enter(RolloutPhase::Updating, String::new(), start);
+                    .enter(RolloutPhase::Updating, RolloutReason::None, start);
                 self.rollout.is_promoted = is_promoted || goes_back;
                 self.rollout.analysis = (self.split_traffic().zip(step)).map(|(rules, step)| {
                     Box::new(CanaryAnalysis::begin(self.version, rules, step, start.at))
@@ -98,7 +98,7 @@ impl Service {
             }
             RolloutPhase::RolledBack => {
                 self.rollout.phase = RolloutPhase::Completed;
-                self.rollout.reason.clear();
+                self.rollout.reason = RolloutReason::None;
             }
             RolloutPhase::Deploying
             | RolloutPhase::Updating
@@ -113,7 +113,7 @@ impl Service {
     /// The old version keeps its number, so containers that still run it are not touched. The newer
     /// spec's update and rollback settings are kept: they are policy, not content.
     #[must_use]
-    pub fn rolled_back(&self, reason: String, start: PhaseStart) -> Option<Self> {
+    pub fn rolled_back(&self, reason: RolloutReason, start: PhaseStart) -> Option<Self> {
         let previous = self.rollout.previous?;
         let mut spec = ServiceSpec::clone(self.versions.get(&previous)?);
         spec.update = self.spec.update.clone();

@@ -261,7 +261,8 @@ fn update_status(state: &State, service: &Service) -> Option<UpdateStatus> {
     if is_first || service.is_job() || rollout.started_at < service.updated_at {
         return None;
     }
-    let message = match (rollout.phase, rollout.reason.as_str()) {
+    let reason = rollout.reason.to_string();
+    let message = match (rollout.phase, reason.as_str()) {
         (RolloutPhase::Deploying | RolloutPhase::Updating, "") => "update in progress",
         (RolloutPhase::Canary, "") => {
             "the canaries are running; the update is waiting for promotion"

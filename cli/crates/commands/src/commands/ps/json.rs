@@ -80,8 +80,10 @@ pub(in crate::commands) fn object(container: &ContainerSummary, no_trunc: bool) 
     sorted_json::to_value(&ContainerFields {
         command: super::command(container, no_trunc),
         created_at: timestamp(container.created),
-        exit_code: exit_code(&container.status),
-        health: health(&container.status),
+        exit_code: container.exit_code.unwrap_or(0),
+        health: container
+            .health_status()
+            .map_or("", |_| &container.health.status),
         id,
         image: &container.image,
         labels: label_list(&container.labels),
@@ -112,27 +114,5 @@ fn publisher(port: &Port) -> Publisher<'_> {
         target_port: port.private_port,
         published_port: port.public_port,
         protocol: &port.protocol,
-    }
-}
-
-/// Parses the exit code from `Exited (3) 2 minutes ago`. The API's list does not include it
-/// anywhere else.
-pub(super) fn exit_code(status: &str) -> i32 {
-    let code = status
-        .strip_prefix("Exited (")
-        .and_then(|rest| rest.split_once(')'));
-    code.and_then(|(code, _)| code.parse().ok()).unwrap_or(0)
-}
-
-/// Parses the health status from `Up 2 minutes (healthy)`.
-pub(super) fn health(status: &str) -> &'static str {
-    if status.ends_with("(healthy)") {
-        "healthy"
-    } else if status.ends_with("(unhealthy)") {
-        "unhealthy"
-    } else if status.ends_with("(health: starting)") {
-        "starting"
-    } else {
-        ""
     }
 }

@@ -36,12 +36,16 @@ fn consecutive_ports_are_a_range() {
 }
 
 #[test]
-fn health_and_exit_code_are_parsed_from_the_status() {
-    assert_eq!(json::exit_code("Exited (3) 2 minutes ago"), 3);
-    assert_eq!(json::exit_code("Up 2 minutes"), 0);
-    assert_eq!(json::health("Up 2 minutes (healthy)"), "healthy");
-    assert_eq!(json::health("Up 2 seconds (health: starting)"), "starting");
-    assert_eq!(json::health("Up 2 seconds"), "");
+fn only_a_running_container_shows_its_health() {
+    let mut container = container();
+    let shown = |container: &ContainerSummary| {
+        let object = json::object(container, false);
+        format!("{} {}", object["Health"], object["ExitCode"])
+    };
+    assert_eq!(shown(&container), r#""healthy" 0"#);
+    container.state = "exited".to_owned();
+    container.exit_code = Some(3);
+    assert_eq!(shown(&container), r#""" 3"#);
 }
 
 fn container() -> ContainerSummary {
@@ -50,7 +54,8 @@ fn container() -> ContainerSummary {
         "Command": "/docker-entrypoint.sh nginx -g", "Created": 1000,
         "Ports": [{"IP": "0.0.0.0", "PrivatePort": 80, "PublicPort": 8080, "Type": "tcp"}],
         "Labels": {"com.docker.compose.service": "web"}, "State": "running",
-        "Status": "Up 2 minutes (healthy)", "Mounts": null, "NetworkSettings": null
+        "Status": "Up 2 minutes (healthy)", "Health": {"Status": "healthy"},
+        "Mounts": null, "NetworkSettings": null
     }))
     .unwrap()
 }

@@ -13,7 +13,7 @@ use serde::Serialize;
 use wharfie_api_types::x::event::{Event, EventType};
 use wharfie_model::content::FORMER_MARK;
 use wharfie_model::node::Node;
-use wharfie_model::rollout::RolloutPhase;
+use wharfie_model::rollout::{RolloutPhase, RolloutReason};
 use wharfie_model::service::{Service, ServiceMode};
 use wharfie_model::time::Timestamp;
 
@@ -101,8 +101,8 @@ fn updated_service(old: &Service, new: &Service, at: Timestamp) -> Option<Event>
             name_of(&new_phase),
         );
     }
-    if old_phase != new_phase && !new.rollout.reason.is_empty() {
-        attributes.insert("reason".to_owned(), new.rollout.reason.clone());
+    if old_phase != new_phase && new.rollout.reason != RolloutReason::None {
+        attributes.insert("reason".to_owned(), new.rollout.reason.to_string());
     }
     let has_changes = attributes.len() > 1 || old.spec != new.spec;
     has_changes.then_some(event)
@@ -193,7 +193,7 @@ mod tests {
         service.stack = Some("shop".to_owned());
         Arc::make_mut(&mut service.spec).mode = ServiceMode::Replicated { replicas };
         service.rollout.phase = phase;
-        service.rollout.reason = reason.to_owned();
+        service.rollout.reason = RolloutReason::Failure(reason.to_owned());
         vec![Change::SetService(Arc::new(service))]
     }
 
