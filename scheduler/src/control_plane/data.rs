@@ -16,7 +16,7 @@ use wharfie_model::volume::Volume;
 use super::command::Reply;
 use super::error::CommandError;
 use crate::reconcile::data::survey::Survey;
-use crate::reconcile::data::{abandoned, devices, host_paths, inventory, loss};
+use crate::reconcile::data::{abandoned, devices, host_paths, inventory, loss, records};
 use crate::reconcile::{slot, volume_copies};
 use crate::state::{Change, Draft, State};
 
@@ -63,7 +63,7 @@ pub(super) fn discard(
                 }
                 draft.push(Change::SetVolume(Arc::new(volume)));
             }
-            Some(_) | None => host_paths::set(draft, data, None),
+            Some(_) | None => records::set(draft, data, None),
         }
     }
     Ok(Reply::Done)
@@ -179,7 +179,7 @@ fn adopt_path(draft: &mut Draft<'_>, path: &str, node: &NodeId) -> Result<(), Co
         return Err(not_adopted(path, "no stack has data at this path"));
     }
     for data in adopted {
-        host_paths::set(draft, data, Some(Location::Node(node.clone())));
+        records::set(draft, data, Some(Location::Node(node.clone())));
     }
     Ok(())
 }

@@ -10,6 +10,8 @@
 //! | [shared] volume or bind mount | none | |
 //! | `volumes_from` | the other container's node, or the borrowed volumes' node if that container is gone | |
 //!
+//! `records` reads and writes where each of them is.
+//!
 //! When a node is permanently gone, its data is *lost* ([`loss`]). Containers never start on an
 //! empty replacement automatically: they wait until a user restores, adopts or discards the data.
 
@@ -22,6 +24,7 @@ pub mod host_paths;
 pub mod image_volumes;
 pub(crate) mod inventory;
 pub mod loss;
+pub(crate) mod records;
 pub mod shared;
 pub(crate) mod sharing;
 pub mod standalone;
@@ -32,17 +35,15 @@ use std::sync::Arc;
 
 use wharfie_model::container::ContainerSpec;
 use wharfie_model::content_template::is_template;
-use wharfie_model::copies::Copies;
-use wharfie_model::data::{Data, DataRecord, Location};
+use wharfie_model::data::{Data, Location};
 use wharfie_model::id::NodeId;
 use wharfie_model::node::{Availability, Node};
 use wharfie_model::service::{Service, ServiceSpec};
 use wharfie_model::task::{DesiredState, Task};
-use wharfie_model::volume::Volume;
 
 use super::{own_volumes, place};
 use crate::assignment::{filled_for_slot, joined_containers, joined_from, spec_of};
-use crate::state::{Change, Draft, State, is_on_node};
+use crate::state::{Draft, State, is_on_node};
 
 /// Data that a container needs, and the nodes that have it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -127,14 +128,10 @@ pub fn one_off_node(state: &State, stack: &str, spec: &ServiceSpec, own: &NodeId
         container: filled_for_slot(stack, spec, 1),
         ..spec.clone()
     };
-    let volumes = volume_records(state, spec, None).into_iter();
-    let paths = host_paths::bind_mounts(&spec.container)
-        .filter_map(|mount| host_paths::location(state, stack, &mount.path).cloned());
-    let mut locations = volumes.map(|record| record.location).chain(paths);
-    let with_data = locations.find_map(|location| match location {
-        Location::Node(node) => Some(node),
-        Location::AnyOf(_) | Location::Lost(_) => None,
-    });
+    let paths =
+        host_paths::bind_mounts(&spec.container).map(|mount| host_paths::data(stack, &mount.path));
+    let mut mounted = named_volumes(state, spec, None).into_iter().chain(paths);
+    let with_data = mounted.find_map(|data| records::copies(state, &data)?.primary().cloned());
     let within_constraints = || {
         let is_excluded = place::violates_constraints(spec, state.nodes.get(own)?);
         let mut nodes = state.nodes.values().filter(|_| is_excluded);
@@ -151,23 +148,24 @@ fn each_requirement(
     spec: &ServiceSpec,
     task: Option<&Task>,
 ) -> impl Iterator<Item = Result<Requirement, LostData>> {
-    let mut records = volume_records(state, spec, task);
-    records.extend(host_paths::records(state, service, spec, task));
+    let mut needed = named_volumes(state, spec, task);
+    needed.extend(host_paths::needed(state, service, spec, task));
     if let Some(task) = task.filter(|_| !state.data.is_empty()) {
-        let lost = state.data.get(&anonymous_volumes(task).key());
-        records.extend(lost.map(|record| DataRecord::clone(record)));
-        records.extend(loss::under_former_name(state, service, task));
-        records.extend(standalone::records(state, service, task));
+        let anonymous = state.data.get(&anonymous_volumes(task).key());
+        needed.extend(anonymous.map(|record| record.data.clone()));
+        needed.extend(loss::under_former_name(state, service, task));
+        needed.extend(standalone::needed(state, service, task));
     }
-    let requirement = |DataRecord { data, location, .. }| match location {
-        Location::Node(node) => Ok(Requirement {
-            data,
-            nodes: BTreeSet::from([node]),
-        }),
-        Location::AnyOf(nodes) => Ok(Requirement { data, nodes }),
-        Location::Lost(node) => Err(LostData { data, node }),
-    };
-    records.into_iter().map(requirement)
+    needed.into_iter().filter_map(|data| {
+        Some(match records::location(state, &data)? {
+            Location::Node(node) => Ok(Requirement {
+                data,
+                nodes: [node].into(),
+            }),
+            Location::AnyOf(nodes) => Ok(Requirement { data, nodes }),
+            Location::Lost(node) => Err(LostData { data, node }),
+        })
+    })
 }
 
 /// Returns the data that a container has on its node, directly or through `volumes_from`.
@@ -305,22 +303,6 @@ pub(super) fn bind(draft: &mut Draft<'_>, spec: &ServiceSpec, task: &Task) {
     host_paths::bind(draft, spec, task);
 }
 
-/// Applies a transition to a volume, and stores the volume if its copies have changed.
-pub(crate) fn change_copies(
-    draft: &mut Draft<'_>,
-    volume: &Volume,
-    change: impl FnOnce(&mut Copies),
-) {
-    let mut copies = volume.copies.clone();
-    change(&mut copies);
-    if copies != volume.copies {
-        draft.push(Change::SetVolume(Arc::new(Volume {
-            copies,
-            ..volume.clone()
-        })));
-    }
-}
-
 pub(super) fn anonymous_volumes(task: &Task) -> Data {
     Data::AnonymousVolumes {
         service: Some(task.service.clone()),
@@ -328,22 +310,16 @@ pub(super) fn anonymous_volumes(task: &Task) -> Data {
     }
 }
 
-/// Returns the locations of a container's named volumes. A global service has separate data on each
-/// node.
-fn volume_records(state: &State, spec: &ServiceSpec, task: Option<&Task>) -> Vec<DataRecord> {
+/// Returns the named volumes that tie a container to a node. A global service has separate data on each.
+fn named_volumes(state: &State, spec: &ServiceSpec, task: Option<&Task>) -> Vec<Data> {
     if spec.mode.is_on_each_node() {
         return Vec::new();
     }
     let named = task.map(|task| own_volumes::with_names(state, spec, task));
-    let record = |name: &str| {
-        let location = state.volumes.get(name)?.copies.location()?;
-        Some(DataRecord::new(
-            Data::Volume { name: name.into() },
-            location,
-        ))
-    };
-    let container = &named.as_deref().unwrap_or(spec).container;
-    container.named_volumes().filter_map(record).collect()
+    let names = named.as_deref().unwrap_or(spec).container.named_volumes();
+    names
+        .map(|name| Data::Volume { name: name.into() })
+        .collect()
 }
 
 fn held_directly(state: &State, task: &Task) -> BTreeSet<Data> {

@@ -391,7 +391,7 @@ fn used_networks(state: &State) -> BTreeSet<NetworkId> {
 fn volumes(draft: &mut Draft<'_>) {
     let rows = draft.state().volumes.values();
     for volume in Vec::from_iter(rows.filter(|volume| volume.removing).cloned()) {
-        super::data::change_copies(draft, &volume, Copies::delete_former);
+        super::data::records::change_volume(draft, &volume, Copies::delete_former);
     }
     let free: Vec<String> = draft
         .state()

@@ -297,7 +297,7 @@ fn release_former_node(draft: &mut Draft<'_>, volume: &Volume) {
     if !volume.removing && (users(draft.state(), &volume.spec.name).iter()).any(is_waiting) {
         return;
     }
-    data::change_copies(draft, volume, Copies::release_predecessor);
+    data::records::change_volume(draft, volume, Copies::release_predecessor);
 }
 
 /// Returns the volumes of a copy. They are finished or aborted together.

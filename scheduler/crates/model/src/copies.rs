@@ -91,6 +91,18 @@ enum Vacancy {
     Lost(String),
 }
 
+impl From<Location> for Copies {
+    fn from(location: Location) -> Self {
+        let mut copies = Self::default();
+        match location {
+            Location::Node(node) => copies.adopt(&node),
+            Location::AnyOf(nodes) => copies.limit_to(nodes),
+            Location::Lost(node) => copies.vacancy = Some(Vacancy::Lost(node)),
+        }
+        copies
+    }
+}
+
 impl Copies {
     /// Returns the record of data that a node is to create.
     pub fn expected_on(node: &NodeId, now: Timestamp) -> Self {
@@ -178,6 +190,19 @@ impl Copies {
         self.lost_on().is_some()
     }
 
+    /// Returns whether the data has a node, or was lost with it. Otherwise its next container decides.
+    pub fn is_bound(&self) -> bool {
+        self.primary().is_some() || self.is_lost()
+    }
+
+    /// Returns since when the primary copy has been waiting to be created.
+    pub fn expected_since(&self) -> Option<Timestamp> {
+        self.iter().find_map(|(_, kind)| match kind {
+            CopyKind::Expected { since } => Some(since),
+            _ => None,
+        })
+    }
+
     /// Returns where the containers that use the data can run. `None` means anywhere.
     pub fn location(&self) -> Option<Location> {
         match self.vacancy.clone() {
@@ -192,7 +217,7 @@ impl Copies {
 impl Copies {
     /// Limits the node of data that has none and is not lost. An empty set lifts the limit.
     pub fn limit_to(&mut self, candidates: BTreeSet<NodeId>) {
-        if self.primary().is_none() && !self.is_lost() {
+        if !self.is_bound() {
             self.vacancy = (!candidates.is_empty()).then_some(Vacancy::Candidates(candidates));
         }
     }
@@ -313,6 +338,16 @@ impl Copies {
         if self.by_node.remove(node).is_some_and(CopyKind::is_primary) {
             self.vacancy = Some(Vacancy::Lost(node_name.to_owned()));
             self.replace(|kind| kind == CopyKind::Predecessor, CopyKind::Former);
+        }
+    }
+
+    /// Forgets a candidate whose files are gone. If it was the last one, the data is lost.
+    pub fn lose_candidate(&mut self, node: &NodeId, node_name: &str) {
+        if let Some(Vacancy::Candidates(nodes)) = &mut self.vacancy
+            && nodes.remove(node)
+            && nodes.is_empty()
+        {
+            self.vacancy = Some(Vacancy::Lost(node_name.to_owned()));
         }
     }
 

@@ -1,16 +1,16 @@
 //! Persistent data, and the records of where it is.
 //!
-//! A named volume records its node in its own row, and an anonymous volume is on its container's
-//! node. [`DataRecord`]s cover the rest: bind-mounted host paths, and anonymous volumes that were
-//! lost, or found without their container.
+//! Every piece of data has its [`Copies`]. A named volume has them in its own row, and an anonymous
+//! volume is on its container's node. [`DataRecord`]s cover the rest: bind-mounted host paths, and
+//! anonymous volumes that were lost, or found without their container.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::copies::Copies;
 use super::id::{NodeId, ServiceId};
-use super::time::Timestamp;
 
 /// Files that a container expects to find again.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -37,25 +37,11 @@ pub enum Data {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DataRecord {
     pub data: Data,
-    pub location: Location,
-    /// The time at which the path was new to its node, or a user reset it. The next container
-    /// creates the directory.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub pending_since: Option<Timestamp>,
+    pub copies: Copies,
 }
 
-impl DataRecord {
-    pub fn new(data: Data, location: Location) -> Self {
-        Self {
-            data,
-            location,
-            pending_since: None,
-        }
-    }
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
+/// Where the containers that use a piece of data can run: see [`Copies::location`].
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Location {
     /// Containers write to the data on this node.
     Node(NodeId),

@@ -10,13 +10,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use wharfie_model::data::{Data, DataRecord, Location};
+use wharfie_model::copies::Copies;
+use wharfie_model::data::{Data, DataRecord};
 use wharfie_model::id::NodeId;
 use wharfie_model::node::NodeStatus;
 use wharfie_model::task::{DesiredState, Task, TaskState, TaskStatus};
 use wharfie_model::time::Timestamp;
 
-use super::{anonymous_volumes, awaited, inventory};
+use super::{anonymous_volumes, awaited, inventory, records};
 use crate::reconcile::{allocate, slot};
 use crate::state::{Change, Draft, State};
 
@@ -65,10 +66,8 @@ pub(crate) fn adopt(draft: &mut Draft<'_>, name: &str, node: &NodeId) {
     let data = task
         .as_deref()
         .map_or_else(|| unowned(name), anonymous_volumes);
-    draft.push(Change::SetData(Arc::new(DataRecord {
-        pending_since: Some(draft.now),
-        ..DataRecord::new(data, Location::Node(node.clone()))
-    })));
+    let copies = Copies::expected_on(node, draft.now);
+    draft.push(Change::SetData(Arc::new(DataRecord { data, copies })));
     if let Some(task) = task {
         relocate(draft, &task, node);
     }
@@ -79,28 +78,21 @@ pub(crate) fn is_adopting(state: &State, task: &Task) -> bool {
     let Some(node) = task.node.as_ref().filter(|_| !state.data.is_empty()) else {
         return false;
     };
-    let record = state.data.get(&anonymous_volumes(task).key());
-    record.is_some_and(|record| record.location == Location::Node(node.clone()))
+    records::copies(state, &anonymous_volumes(task)).and_then(Copies::primary) == Some(node)
 }
 
 /// Drops the records of volumes that have their container again.
 pub(in crate::reconcile) fn forget_adopted(draft: &mut Draft<'_>) {
-    let state = draft.state();
-    let is_adopted = |record: &&Arc<DataRecord>| {
+    records::forget(draft, |state, record| {
         let (Data::AnonymousVolumes { container, .. }, Some(since)) =
-            (&record.data, record.pending_since)
+            (&record.data, record.copies.expected_since())
         else {
             return false;
         };
         slot::named(state, container).is_some_and(|task| {
             task.created_at >= since && task.status.was_prepared() && is_adopting(state, task)
         })
-    };
-    let records = state.data.values().filter(is_adopted);
-    let keys: Vec<String> = records.map(|record| record.data.key()).collect();
-    for key in keys {
-        draft.push(Change::RemoveData(key));
-    }
+    });
 }
 
 /// Returns whether the container has a node that may run it.

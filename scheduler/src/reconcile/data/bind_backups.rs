@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use wharfie_model::backup::BackupPolicy;
-use wharfie_model::data::Location;
 use wharfie_model::id::NodeId;
 use wharfie_model::service::{PROJECT_LABEL, Service};
 use wharfie_model::sha256::Sha256;
@@ -99,7 +98,7 @@ fn directories<'a>(
                 .service_tasks(&service.id)
                 .any(|it| it.version == service.version && it.status.started_at.is_some())
         };
-        if let Some(Location::Node(node)) = host_paths::location(state, stack, path)
+        if let Some(node) = host_paths::home(state, stack, path)
             && (state.volumes.contains_key(&name(stack, path)) || has_started())
         {
             found.push((path, policy, node));

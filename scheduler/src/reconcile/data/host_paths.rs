@@ -14,15 +14,17 @@ use std::sync::Arc;
 
 use wharfie_model::container::{BindCopy, ContainerSpec, MountSource};
 use wharfie_model::content_template::is_template;
+use wharfie_model::copies::{Copies, CopyKind};
 use wharfie_model::data::{Data, DataRecord, Location};
 use wharfie_model::id::NodeId;
 use wharfie_model::service::{Service, ServiceMode, ServiceSpec};
 use wharfie_model::task::{DesiredState, Task};
 
+use super::records;
 use super::standalone::{NO_STACK, is_of_project};
 use crate::assignment::{filled_container, filled_for_slot, spec_of};
 use crate::reconcile::slot;
-use crate::state::{Change, Draft, State, is_on_node};
+use crate::state::{Draft, State, is_on_node};
 
 /// System directory trees. Every host has its own, and they describe the host rather than hold
 /// application data.
@@ -106,10 +108,22 @@ fn replicas(spec: &ServiceSpec) -> u32 {
     }
 }
 
-/// Returns the recorded location of a host path.
-pub fn location<'a>(state: &'a State, stack: &str, path: &str) -> Option<&'a Location> {
-    let record = state.data.get(&data(stack, path).key())?;
-    Some(&record.location)
+/// Returns the node on which a stack keeps what it writes to a path.
+pub fn home<'a>(state: &'a State, stack: &str, path: &str) -> Option<&'a NodeId> {
+    copies(state, stack, path)?.primary()
+}
+
+/// Returns the stack's record of a path.
+pub fn copies<'a>(state: &'a State, stack: &str, path: &str) -> Option<&'a Copies> {
+    records::copies(state, &data(stack, path))
+}
+
+/// Returns the records of all host paths, each with its stack and its path.
+pub(super) fn recorded(state: &State) -> impl Iterator<Item = (&str, &str, &Copies)> {
+    state.data.values().filter_map(|record| match &record.data {
+        Data::HostPath { stack, path } => Some((stack.as_str(), path.as_str(), &record.copies)),
+        Data::Volume { .. } | Data::AnonymousVolumes { .. } => None,
+    })
 }
 
 /// Returns whether the node of a path still matters after its stack is removed. It does even in a
@@ -120,20 +134,10 @@ pub(super) fn outlive_stacks(state: &State) -> bool {
 
 /// Drops the records of a removed stack that the next deployment can rediscover.
 pub(crate) fn forget(draft: &mut Draft<'_>, stack: &str) {
-    let are_kept = outlive_stacks(draft.state());
-    let is_needless = |record: &&Arc<DataRecord>| {
-        matches!(&record.data, Data::HostPath { stack: owner, .. } if owner == stack)
-            && match record.location {
-                Location::AnyOf(_) => true,
-                Location::Node(_) => !are_kept,
-                Location::Lost(_) => false,
-            }
-    };
-    let records = draft.state().data.values().filter(is_needless);
-    let keys: Vec<String> = records.map(|record| record.data.key()).collect();
-    for key in keys {
-        draft.push(Change::RemoveData(key));
-    }
+    records::forget(draft, |state, DataRecord { data, copies }| {
+        matches!(data, Data::HostPath { stack: owner, .. } if owner == stack)
+            && (!copies.is_bound() || !copies.is_lost() && !outlive_stacks(state))
+    });
 }
 
 /// Returns a stack's containers that mount a path, one of its ancestors, or a path below it.
@@ -181,25 +185,13 @@ fn users_among<'a>(
         .collect()
 }
 
-/// Writes or removes a record, if that changes it.
-pub(crate) fn set(draft: &mut Draft<'_>, data: Data, location: Option<Location>) {
-    let key = data.key();
-    if draft.state().data.get(&key).map(|known| &known.location) == location.as_ref() {
-        return;
-    }
-    draft.push(match location {
-        Some(location) => Change::SetData(Arc::new(DataRecord::new(data, location))),
-        None => Change::RemoveData(key),
-    });
-}
-
-/// Returns the records that restrict which nodes can run a container.
-pub(super) fn records(
+/// Returns the paths whose records restrict which nodes can run a container.
+pub(super) fn needed(
     state: &State,
     service: &Service,
     spec: &ServiceSpec,
     task: Option<&Task>,
-) -> Vec<DataRecord> {
+) -> Vec<Data> {
     let mounts = mounts_of(state, spec, task);
     let Some(stack) = service.stack.as_deref().filter(|_| !mounts.is_empty()) else {
         return Vec::new();
@@ -208,7 +200,7 @@ pub(super) fn records(
     let mut paths: BTreeSet<&str> = BTreeSet::new();
     for mount in &mounts {
         let path = mount.path.as_str();
-        let is_known = location(state, stack, path).is_some();
+        let is_known = copies(state, stack, path).is_some();
         if service.is_on_each_node() {
             // A node that joins later has system directories, but not the files of the project.
             let is_needed = !mount.is_writable && !mount.has_copy && !shared.is_stateful(path);
@@ -220,18 +212,16 @@ pub(super) fn records(
             paths.insert(path);
             paths.extend(shared.overlapping(scope));
             paths.extend(written_below(state, stack, path));
-        } else if !mount.has_copy || matches!(location(state, stack, path), Some(Location::Node(_)))
-        {
+        } else if !mount.has_copy || home(state, stack, path).is_some() {
             paths.insert(path);
         }
     }
-    let records = (paths.iter()).filter_map(|path| state.data.get(&data(stack, path).key()));
     // `run` and Docker Compose do not survey the nodes: the files on their node may be newer than
     // the record.
-    records
-        .filter(|record| !service.is_standalone() || !matches!(record.location, Location::AnyOf(_)))
-        .map(|record| DataRecord::clone(record))
-        .collect()
+    paths.retain(|path| {
+        !service.is_standalone() || copies(state, stack, path).is_some_and(Copies::is_bound)
+    });
+    paths.into_iter().map(|path| data(stack, path)).collect()
 }
 
 /// Returns a container's stateful paths.
@@ -278,12 +268,9 @@ pub(in crate::reconcile) fn written_elsewhere(
 
 /// Returns the services that may have a container with a path that is [`written_elsewhere`].
 pub(in crate::reconcile) fn readers(state: &State) -> impl Iterator<Item = &Arc<Service>> {
-    let records = state.data.values().filter(|_| state.nodes.len() > 1);
-    let stacks: BTreeSet<&str> = records
-        .filter_map(|record| match (&record.data, &record.location) {
-            (Data::HostPath { stack, .. }, Location::Node(_)) => Some(stack.as_str()),
-            _ => None,
-        })
+    let stacks: BTreeSet<&str> = recorded(state)
+        .filter(|(.., copies)| state.nodes.len() > 1 && copies.primary().is_some())
+        .map(|(stack, ..)| stack)
         .collect();
     (stacks.into_iter())
         .flat_map(|stack| state.stack_services(stack))
@@ -291,10 +278,8 @@ pub(in crate::reconcile) fn readers(state: &State) -> impl Iterator<Item = &Arc<
 }
 
 fn is_elsewhere(state: &State, stack: &str, path: &str, task: &Task) -> bool {
-    matches!(
-        (location(state, stack, path), &task.node),
-        (Some(Location::Node(home)), Some(node)) if home != node
-    )
+    let nodes = home(state, stack, path).zip(task.node.as_ref());
+    nodes.is_some_and(|(home, node)| home != node)
 }
 
 /// Binds a container's stateful paths to its node.
@@ -307,19 +292,14 @@ pub(super) fn bind(draft: &mut Draft<'_>, spec: &ServiceSpec, task: &Task) {
         return;
     }
     for data in held_by(draft.state(), service, spec, task) {
-        let known = draft.state().data.get(&data.key());
-        // A standalone container may be on a node without the files.
-        let is_open = |known: &Arc<DataRecord>| match &known.location {
-            Location::AnyOf(nodes) => !is_standalone || nodes.contains(node),
-            Location::Node(_) | Location::Lost(_) => false,
-        };
-        if known.is_none_or(is_open) {
-            let record = DataRecord {
-                pending_since: known.is_none().then_some(task.created_at),
-                ..DataRecord::new(data, Location::Node(node.clone()))
-            };
-            draft.push(Change::SetData(Arc::new(record)));
-        }
+        records::change(draft, data, |copies| match copies.location() {
+            None => copies.place(node, task.created_at),
+            // A standalone container may be on a node without the files.
+            Some(Location::AnyOf(nodes)) if !is_standalone || nodes.contains(node) => {
+                copies.adopt(node)
+            }
+            Some(Location::AnyOf(_) | Location::Node(_) | Location::Lost(_)) => {}
+        });
     }
 }
 
@@ -339,12 +319,7 @@ pub(crate) fn existing(
         return BTreeSet::new();
     }
     let has_existed = |path: &String| {
-        state
-            .data
-            .get(&data(stack, path).key())
-            .is_some_and(|record| {
-                record.pending_since.is_none() && record.location == Location::Node(node.clone())
-            })
+        copies(state, stack, path).and_then(|copies| copies.on(node)) == Some(CopyKind::Primary)
     };
     let mounts = mounts_of(state, spec, Some(task)).into_iter();
     let paths = mounts
@@ -353,24 +328,12 @@ pub(crate) fn existing(
     paths.filter(has_existed).collect()
 }
 
-/// Assigns a path to a node that does not have it yet, and lets the next container create it.
-pub(super) fn set_pending(draft: &mut Draft<'_>, data: Data, location: Location) {
-    let known = draft.state().data.get(&data.key());
-    if known.is_some_and(|known| known.location == location && known.pending_since.is_some()) {
-        return;
-    }
-    let record = DataRecord {
-        pending_since: Some(draft.now),
-        ..DataRecord::new(data, location)
-    };
-    draft.push(Change::SetData(Arc::new(record)));
-}
-
 /// Records which new paths now exist, because a node has prepared a container that mounts them.
 pub(in crate::reconcile) fn confirm_pending(draft: &mut Draft<'_>) {
     let state = draft.state();
     let exists = |record: &&Arc<DataRecord>| {
-        let (Data::HostPath { stack, path }, Some(since)) = (&record.data, record.pending_since)
+        let (Data::HostPath { stack, path }, Some(since)) =
+            (&record.data, record.copies.expected_since())
         else {
             return false;
         };
@@ -388,11 +351,8 @@ pub(in crate::reconcile) fn confirm_pending(draft: &mut Draft<'_>) {
         users(state, stack, path).iter().any(was_prepared)
     };
     let confirmed = state.data.values().filter(exists);
-    let confirmed: Vec<DataRecord> = confirmed
-        .map(|record| DataRecord::new(record.data.clone(), record.location.clone()))
-        .collect();
-    for record in confirmed {
-        draft.push(Change::SetData(Arc::new(record)));
+    for data in Vec::from_iter(confirmed.map(|record| record.data.clone())) {
+        records::change(draft, data, Copies::confirm);
     }
 }
 
@@ -400,23 +360,19 @@ pub(in crate::reconcile) fn confirm_pending(draft: &mut Draft<'_>) {
 /// containers use at the same path.
 pub fn elsewhere(state: &State, container: &ContainerSpec, node: &NodeId) -> Vec<String> {
     let warning = |mount: BindMount| {
-        let is_here = |record: &&Arc<DataRecord>| record.location == Location::Node(node.clone());
-        let records = || {
-            state
-                .data
-                .values()
-                .filter(|record| record.data.name() == mount.path)
+        let homes = || {
+            let of_path = recorded(state).filter(|(_, path, _)| *path == mount.path);
+            of_path.filter_map(|(stack, _, copies)| Some((stack, copies.primary()?)))
         };
-        if records().any(|record| is_here(&record)) {
+        if homes().any(|(_, home)| home == node) {
             return None;
         }
-        records().find_map(|record| match (&record.data, &record.location) {
-            (Data::HostPath { stack, path }, Location::Node(home)) if stack != NO_STACK => Some(format!(
-                "stack {stack} keeps its data in {path} on node {}; this container mounts that path from its own host",
-                state.nodes.get(home)?.name()
-            )),
-            _ => None,
-        })
+        let (stack, home) = homes().find(|(stack, _)| *stack != NO_STACK)?;
+        Some(format!(
+            "stack {stack} keeps its data in {} on node {}; this container mounts that path from its own host",
+            mount.path,
+            state.nodes.get(home)?.name()
+        ))
     };
     bind_mounts(container).filter_map(warning).collect()
 }
@@ -428,13 +384,9 @@ fn written_below<'a>(
     stack: &'a str,
     directory: &'a str,
 ) -> impl Iterator<Item = &'a str> {
-    state.data.values().filter_map(move |record| {
-        let Data::HostPath { stack: owner, path } = &record.data else {
-            return None;
-        };
-        let was_written = !matches!(record.location, Location::AnyOf(_));
-        (was_written && owner == stack && Path::new(path).starts_with(directory))
-            .then_some(path.as_str())
+    recorded(state).filter_map(move |(owner, path, copies)| {
+        (copies.is_bound() && owner == stack && Path::new(path).starts_with(directory))
+            .then_some(path)
     })
 }
 

@@ -26,7 +26,7 @@ use wharfie_model::task::{Task, TaskState};
 use wharfie_model::task_report::FormerPath;
 use wharfie_model::volume::{Volume, VolumeSpec};
 
-use super::{change_copies, host_paths, loss};
+use super::{host_paths, loss, records};
 use crate::backups::failover;
 use crate::reconcile::{slot, volume_copies};
 use crate::state::{Change, Draft, State};
@@ -62,7 +62,7 @@ pub(crate) fn observe(draft: &mut Draft<'_>, node: &NodeId, present: &[VolumeSpe
             observe_home(draft, volume, node, is_present);
         } else if volume.spec.is_shared() {
             if is_present {
-                change_copies(draft, volume, |copies| copies.add_mount_point(&node.id));
+                records::change_volume(draft, volume, |copies| copies.add_mount_point(&node.id));
             }
         } else if volume.copy_target() != Some(&node.id) {
             observe_other(draft, volume, &node.id, is_present, is_ahead);
@@ -87,17 +87,20 @@ pub(crate) fn observe_paths(draft: &mut Draft<'_>, node: &NodeId, paths: &[Forme
     if row.is_none_or(|row| row.health.after_restore != Some(AfterRestore::Awaited)) {
         return;
     }
-    let here = Location::Node(node.clone());
     for former in paths {
         let state = draft.state().clone();
         let (stack, path) = (&former.stack, &former.path);
         let users = host_paths::users(&state, stack, path);
         let is_newer = (users.iter()).all(|task| task.container_created_at < former.used_since);
-        let known = host_paths::location(&state, stack, path);
-        if !is_newer || known == Some(&here) || !path.starts_with('/') {
+        let home = host_paths::home(&state, stack, path);
+        if !is_newer || home == Some(node) || !path.starts_with('/') {
             continue;
         }
-        host_paths::set(draft, host_paths::data(stack, path), Some(here.clone()));
+        records::set(
+            draft,
+            host_paths::data(stack, path),
+            Some(Location::Node(node.clone())),
+        );
         for task in users {
             loss::unassign(draft, &task.container, &format!("{path} has moved"));
             volume_copies::move_container(draft, &task.container, node);
@@ -133,11 +136,11 @@ fn observe_home(draft: &mut Draft<'_>, volume: &Volume, node: &Node, is_present:
     // The node must never rename a later volume with the former name.
     volume.spec.set_aside_from = None;
     if is_present {
-        return change_copies(draft, &volume, Copies::confirm);
+        return records::change_volume(draft, &volume, Copies::confirm);
     }
     if loss::has_no_home(draft.state(), &volume) {
         let now = draft.now;
-        return change_copies(draft, &volume, |copies| copies.expect_again(now));
+        return records::change_volume(draft, &volume, |copies| copies.expect_again(now));
     }
     loss::lose_volume(draft, &volume, node);
     // Placing a job again would repeat its work.
@@ -160,7 +163,7 @@ fn observe_other(
         return adopt(draft, volume, node);
     }
     if is_new || !is_present && volume.copies.is_unused_on(node) {
-        change_copies(draft, volume, |copies| copies.observe(node, is_present));
+        records::change_volume(draft, volume, |copies| copies.observe(node, is_present));
     }
 }
 

@@ -17,40 +17,29 @@ use wharfie_model::service::Service;
 use wharfie_model::task::{DesiredState, Task, TaskState, TaskStatus};
 use wharfie_model::volume::Volume;
 
-use super::{
-    change_copies, held_by, host_paths, keeps_anonymous_volumes, requirements, standalone,
-};
+use super::{held_by, host_paths, keeps_anonymous_volumes, records, requirements, standalone};
 use crate::assignment::spec_of;
 use crate::reconcile::{allocate, own_volumes};
 use crate::state::{Change, Draft, State, is_on_node};
 
 /// Returns the data that only this node has.
 pub fn on_node(state: &State, node: &NodeId) -> BTreeSet<Data> {
-    let volumes = (state.volumes.values())
-        .filter(|volume| {
-            !volume.removing && !volume.spec.is_for_bind && volume.copies.is_in_use_on(node)
-        })
-        .map(|volume| volume_data(volume));
-    let paths = (state.data.values())
-        .filter(|record| matches!(&record.location, Location::Node(home) if home == node))
-        .map(|record| record.data.clone());
+    let is_removed = |data: &Data| matches!(data, Data::Volume { name } if state.volumes.get(name).is_some_and(|volume| volume.removing));
+    let recorded = records::all(state)
+        .filter(|(data, copies)| copies.is_in_use_on(node) && !is_removed(data))
+        .map(|(data, _)| data);
     // Anonymous volumes, and the paths of global services, have no record.
     let tasks = state
         .node_tasks(node)
         .filter(|task| task.desired != DesiredState::Remove);
     let held = tasks.flat_map(|task| held_by(state, task));
-    volumes.chain(paths).chain(held).collect()
+    recorded.chain(held).collect()
 }
 
 /// Returns all lost data.
 pub fn lost(state: &State) -> Vec<Data> {
-    let volumes = (state.volumes.values())
-        .filter(|volume| volume.copies.is_lost())
-        .map(|volume| volume_data(volume));
-    let others = (state.data.values())
-        .filter(|record| matches!(record.location, Location::Lost(_)))
-        .map(|record| record.data.clone());
-    volumes.chain(others).collect()
+    let lost = records::all(state).filter(|(_, copies)| copies.is_lost());
+    lost.map(|(data, _)| data).collect()
 }
 
 /// Marks the data of a node as lost, except what `survives`.
@@ -61,21 +50,11 @@ pub(crate) fn lose_node(draft: &mut Draft<'_>, node: &Node, survives: impl Fn(&D
             lose_volume(draft, volume, node);
         }
     }
-    for record in state.data.values() {
-        let mut nodes = match &record.location {
-            Location::Node(home) => BTreeSet::from([home.clone()]),
-            Location::AnyOf(nodes) => nodes.clone(),
-            Location::Lost(_) => continue,
-        };
-        if !nodes.remove(&node.id) || survives(&record.data) {
-            continue;
-        }
-        let location = if nodes.is_empty() {
-            Location::Lost(node.name().to_owned())
-        } else {
-            Location::AnyOf(nodes)
-        };
-        host_paths::set(draft, record.data.clone(), Some(location));
+    for record in state.data.values().filter(|record| !survives(&record.data)) {
+        records::change(draft, record.data.clone(), |copies| {
+            copies.lose(&node.id, node.name());
+            copies.lose_candidate(&node.id, node.name());
+        });
     }
     for task in state.node_tasks(&node.id) {
         lose_anonymous_volumes(draft, task, node);
@@ -109,7 +88,7 @@ pub(in crate::reconcile) fn forget_removed_nodes(draft: &mut Draft<'_>) {
         (!removed.is_empty()).then(|| (volume.clone(), removed))
     });
     for (volume, removed) in Vec::from_iter(stale) {
-        change_copies(draft, &volume, |copies| {
+        records::change_volume(draft, &volume, |copies| {
             for node in &removed {
                 copies.forget(node);
             }
@@ -129,7 +108,7 @@ pub(crate) fn lose_anonymous_volumes(draft: &mut Draft<'_>, task: &Task, node: &
     };
     if has_successor && keeps_anonymous_volumes(&service, task) && service.removal.is_none() {
         let location = Location::Lost(node.name().to_owned());
-        host_paths::set(
+        records::set(
             draft,
             standalone::anonymous_data(&service, task),
             Some(location),
@@ -146,11 +125,7 @@ pub(crate) fn has_anonymous_data(state: &State, service: &Service) -> bool {
 
 /// Returns the lost anonymous volumes of a slot that has another `container_name` by now. Only the
 /// first slot can have such a name.
-pub(super) fn under_former_name(
-    state: &State,
-    service: &Service,
-    task: &Task,
-) -> Option<DataRecord> {
+pub(super) fn under_former_name(state: &State, service: &Service, task: &Task) -> Option<Data> {
     let stack = service.stack.as_ref().filter(|_| task.slot == 1)?;
     let prefix = format!("{stack}-{}-", service.spec.name);
     let is_of_slot = |record: &&Arc<DataRecord>| {
@@ -162,39 +137,31 @@ pub(super) fn under_former_name(
             return false;
         };
         let number = (container.strip_prefix(&prefix)).and_then(|it| it.parse::<u32>().ok());
-        *id == service.id
-            && number.is_none_or(|it| it == 1)
-            && matches!(record.location, Location::Lost(_))
+        *id == service.id && number.is_none_or(|it| it == 1) && record.copies.is_lost()
     };
-    (state.data.values().find(is_of_slot)).map(|record| DataRecord::clone(record))
+    (state.data.values().find(is_of_slot)).map(|record| record.data.clone())
 }
 
 /// Drops the records of anonymous volumes whose service is gone, and of paths whose standalone
 /// containers are gone.
 pub(in crate::reconcile) fn forget_unneeded(draft: &mut Draft<'_>) {
-    let state = draft.state();
-    let is_unneeded = |record: &&Arc<DataRecord>| match &record.data {
+    records::forget(draft, |state, record| match &record.data {
         Data::AnonymousVolumes { service, .. } => service
             .as_ref()
             .is_some_and(|id| !state.services.contains_key(id)),
         // A stack may still mount a lost path later.
-        Data::HostPath { .. } if matches!(record.location, Location::Lost(_)) => false,
+        Data::HostPath { .. } if record.copies.is_lost() => false,
         Data::HostPath { stack, .. } if stack == standalone::NO_STACK => {
             !standalone::is_needed(state, &record.data)
         }
         // Like `host_paths::forget`, but for a Docker Compose project.
         Data::HostPath { stack, .. } => {
-            !super::host_paths::outlive_stacks(state)
+            !host_paths::outlive_stacks(state)
                 && !state.stacks.contains_key(stack)
                 && !(state.services.values()).any(|service| service.stack.as_ref() == Some(stack))
         }
         Data::Volume { .. } => false,
-    };
-    let records = state.data.values().filter(is_unneeded);
-    let keys: Vec<String> = records.map(|record| record.data.key()).collect();
-    for key in keys {
-        draft.push(Change::RemoveData(key));
-    }
+    });
 }
 
 /// Unassigns a container that should run from its node, which lacks its data, so that it is placed

@@ -14,7 +14,7 @@ use wharfie_model::service::{ServiceMode, ServiceSpec, UpdateOrder};
 use wharfie_model::task::{DesiredState, Task, TaskState};
 
 use super::standalone::NO_STACK;
-use super::{change_copies, host_paths, sharing, volume_sources};
+use super::{host_paths, records, sharing, volume_sources};
 use crate::assignment::{container_data, spec_of};
 use crate::reconcile::{gate, own_volumes, slot, volume_copies};
 use crate::state::{Draft, State};
@@ -24,7 +24,7 @@ pub(in crate::reconcile) fn release_nodes(draft: &mut Draft<'_>) {
     let volumes = draft.state().volumes.values();
     let shared = volumes.filter(|volume| volume.spec.is_shared());
     for volume in Vec::from_iter(shared.cloned()) {
-        change_copies(draft, &volume, Copies::share);
+        records::change_volume(draft, &volume, Copies::share);
     }
 }
 
@@ -47,7 +47,7 @@ pub(in crate::reconcile) fn skip_down_nodes(draft: &mut Draft<'_>) {
                 || state.node_tasks(id).any(uses_it)
         });
         if volume.spec.plugin().is_none() || !kept.is_empty() && !volume.removing {
-            change_copies(draft, &volume, |copies| {
+            records::change_volume(draft, &volume, |copies| {
                 for node in skipped {
                     copies.forget(node);
                 }

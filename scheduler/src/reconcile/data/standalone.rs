@@ -8,10 +8,9 @@
 //! therefore have records, as a stack's do, and its lost anonymous volumes are remembered by
 //! container name.
 
-use std::sync::Arc;
-
 use wharfie_model::container::ContainerSpec;
-use wharfie_model::data::{Data, DataRecord, Location};
+use wharfie_model::copies::Copies;
+use wharfie_model::data::{Data, Location};
 use wharfie_model::id::NodeId;
 use wharfie_model::node::Node;
 use wharfie_model::service::Service;
@@ -19,7 +18,7 @@ use wharfie_model::task::{DesiredState, Task};
 
 use super::abandoned::unowned;
 use super::host_paths::{self, bind_mounts};
-use super::{anonymous_volumes, keeps_anonymous_volumes};
+use super::{anonymous_volumes, keeps_anonymous_volumes, records};
 use crate::state::{Draft, State};
 
 /// The stack name in the [`Data::HostPath`] of a container that has no stack.
@@ -67,21 +66,18 @@ pub fn refusal(
     has_files: impl Fn(&str) -> bool,
 ) -> Option<String> {
     let name = |home: &NodeId| Some(state.nodes.get(home).filter(|_| home != node)?.name());
-    let written_elsewhere = |record: &DataRecord| {
-        let path = record.data.name();
-        let (verb, home) = match &record.location {
-            Location::Node(home) => ("is", name(home)?),
-            Location::Lost(home) => ("was lost", home.as_str()),
-            Location::AnyOf(_) => return None,
+    let written_elsewhere = |path: &str, copies: &Copies| {
+        let (verb, home) = match copies.lost_on() {
+            Some(home) => ("was lost", home),
+            None => ("is", name(copies.primary()?)?),
         };
         Some(format!(
             "the data of bind mount `{path}` {verb} on node {home}: run the project there, or use `wharfie up`. To start without that data, run `wharfie volume discard {path}`"
         ))
     };
-    let of_project = |record: &&Arc<DataRecord>| matches!(&record.data, Data::HostPath { stack, .. } if stack == project);
     let any_written = || {
-        let mut records = state.data.values().filter(of_project);
-        records.find_map(|record| written_elsewhere(record))
+        let mut own = host_paths::recorded(state).filter(|(stack, ..)| *stack == project);
+        own.find_map(|(_, path, copies)| written_elsewhere(path, copies))
     };
     let mounted_elsewhere = |path: &str| {
         let mut tasks = (state.services.values())
@@ -94,13 +90,10 @@ pub fn refusal(
         ))
     };
     bind_mounts(container).find_map(|mount| {
-        let own = state
-            .data
-            .get(&host_paths::data(project, &mount.path).key());
-        match own.map(|record| (record, &record.location)) {
+        match host_paths::copies(state, project, &mount.path) {
             // Placement explains a loss.
-            Some((_, Location::Lost(_))) => None,
-            Some((record, Location::Node(_))) => written_elsewhere(record),
+            Some(copies) if copies.is_lost() => None,
+            Some(copies) if copies.is_bound() => written_elsewhere(&mount.path, copies),
             _ if has_files(&mount.path) => any_written().filter(|_| mount.is_writable),
             _ => any_written().or_else(|| mounted_elsewhere(&mount.path)),
         }
@@ -118,21 +111,20 @@ pub(crate) fn lose_host(draft: &mut Draft<'_>, node: &Node, survives: impl Fn(&D
         else {
             continue;
         };
+        // A record with another node describes the data of a service there.
         let is_lost = |path: &Data| {
-            let known = state.data.get(&path.key()).map(|record| &record.location);
-            // A record with another node describes the data of a service there.
-            !survives(path) && !matches!(known, Some(Location::Node(_) | Location::Lost(_)))
+            !survives(path) && !records::copies(&state, path).is_some_and(Copies::is_bound)
         };
         let anonymous =
             keeps_anonymous_volumes(service, task).then(|| anonymous_data(service, task));
         for data in paths(service).filter(is_lost).chain(anonymous) {
-            host_paths::set(draft, data, Some(Location::Lost(node.name().to_owned())));
+            records::set(draft, data, Some(Location::Lost(node.name().to_owned())));
         }
     }
 }
 
-/// Returns the records that apply only to standalone containers.
-pub(super) fn records(state: &State, service: &Service, task: &Task) -> Vec<DataRecord> {
+/// Returns the data whose records apply only to standalone containers.
+pub(super) fn needed(state: &State, service: &Service, task: &Task) -> Vec<Data> {
     // Other hosts have their own files at the same paths.
     let is_restored = (state.restored_at).is_some_and(|at| task.container_created_at < at)
         && !(task.node.as_ref()).is_some_and(|node| state.restored_nodes.contains(node));
@@ -140,7 +132,7 @@ pub(super) fn records(state: &State, service: &Service, task: &Task) -> Vec<Data
     let replaced = replaced(&task.name).filter(|_| is_of_project(service));
     let data = paths.chain(replaced.map(|(_, name)| unowned(name)));
     let records = data.filter_map(|data| state.data.get(&data.key()));
-    records.map(|record| DataRecord::clone(record)).collect()
+    records.map(|record| record.data.clone()).collect()
 }
 
 /// Returns the short id and name of the container being replaced. Docker Compose creates the
@@ -157,7 +149,8 @@ pub(super) fn is_needed(state: &State, data: &Data) -> bool {
         .filter(|service| service.stack.is_none())
         .any(|service| {
             let tasks = state.service_tasks(&service.id);
-            let mut records = tasks.flat_map(|task| records(state, service, task));
-            records.any(|record| record.data == *data)
+            tasks
+                .flat_map(|task| needed(state, service, task))
+                .any(|needed| needed == *data)
         })
 }

@@ -17,17 +17,18 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use wharfie_model::content_template::is_template;
-use wharfie_model::data::{Contents, Data, DataRecord, Location};
+use wharfie_model::copies::Copies;
+use wharfie_model::data::{Contents, Data, Location};
 use wharfie_model::id::NodeId;
 use wharfie_model::service::ServiceSpec;
 use wharfie_model::stack::Stack;
 use wharfie_model::task::Task;
 
-use super::devices;
 use super::host_paths::{
-    StackMounts, bind_mounts, current_mounts, data, has_writer, overlaps, possible_mounts, set,
-    set_pending, users,
+    StackMounts, bind_mounts, copies, current_mounts, data, has_writer, overlaps, possible_mounts,
+    recorded, users,
 };
+use super::{devices, records};
 use crate::assignment::spec_of;
 use crate::reconcile::place;
 use crate::state::{Draft, State};
@@ -111,9 +112,9 @@ impl Survey {
 pub fn paths_of(state: &State, stack: &Stack) -> BTreeSet<String> {
     let services = stack.services.values();
     let mounts = services.flat_map(|service| possible_mounts(&stack.name, service));
-    let recorded = records(state).filter(|(owner, ..)| *owner == stack.name);
+    let own = recorded(state).filter(|(owner, ..)| *owner == stack.name);
     (mounts.map(|mount| mount.path))
-        .chain(recorded.map(|(_, path, _)| path.to_owned()))
+        .chain(own.map(|(_, path, _)| path.to_owned()))
         .chain(devices::paths(state, stack).map(str::to_owned))
         .filter(|path| !is_template(path))
         .collect()
@@ -121,38 +122,37 @@ pub fn paths_of(state: &State, stack: &Stack) -> BTreeSet<String> {
 
 /// Returns a path's last known location, as recorded by this stack, by another stack, or under the
 /// project's former directory.
-pub fn known_location<'a>(
-    state: &'a State,
+pub fn known_location(
+    state: &State,
     stack: &Stack,
     path: &str,
     survey: &Survey,
-) -> Option<&'a Location> {
-    let own = own_record(state, &stack.name, path).map(|record| &record.location);
-    if matches!(own, Some(Location::Node(_) | Location::Lost(_))) {
-        return own;
-    }
-    let of_other_stack = records(state).find(|(owner, other, record)| {
-        *owner != stack.name
-            && match &record.location {
-                Location::Node(home) => {
-                    let has_it = if *other == path {
-                        survey.may_have_files(home, path) || !users(state, owner, path).is_empty()
-                    } else {
-                        Path::new(path).starts_with(other) && survey.has_files(home, path)
-                    };
-                    has_it && meets_constraints(state, stack, path, home)
-                }
-                Location::Lost(_) => *other == path && survey.holders(path).is_empty(),
-                Location::AnyOf(_) => false,
-            }
-    });
-    let moved = || {
-        let mut former = former_paths(state, stack, path);
-        former.find(|(_, home, _)| survey.has_files(home, path))
+) -> Option<Location> {
+    let own = copies(state, &stack.name, path);
+    let of_other_stack = || {
+        let mut others = recorded(state).filter(|(owner, ..)| *owner != stack.name);
+        let (.., copies) = others.find(|(owner, other, copies)| {
+            let Some(home) = copies.primary() else {
+                return copies.is_lost() && *other == path && survey.holders(path).is_empty();
+            };
+            let has_it = if *other == path {
+                survey.may_have_files(home, path) || !users(state, owner, path).is_empty()
+            } else {
+                Path::new(path).starts_with(other) && survey.has_files(home, path)
+            };
+            has_it && meets_constraints(state, stack, path, home)
+        })?;
+        copies.location()
     };
-    let inherited = of_other_stack.map(|(.., record)| record);
-    let inherited = inherited.or_else(|| moved().map(|(.., record)| record));
-    inherited.map(|record| &record.location).or(own)
+    let moved = || {
+        let (_, home) =
+            former_paths(state, stack, path).find(|(_, home)| survey.has_files(home, path))?;
+        Some(Location::Node(home.clone()))
+    };
+    if own.is_some_and(Copies::is_bound) {
+        return own?.location();
+    }
+    of_other_stack().or_else(moved).or_else(|| own?.location())
 }
 
 /// Returns the non-empty paths that the stack has written to and no longer mounts, each with its
@@ -163,8 +163,7 @@ pub fn left_behind<'a>(
     survey: &Survey,
 ) -> Vec<(&'a str, &'a NodeId)> {
     unmounted(state, stack)
-        .filter(|(path, home, _)| survey.may_have_files(home, path))
-        .map(|(path, home, _)| (path, home))
+        .filter(|(path, home)| survey.may_have_files(home, path))
         .collect()
 }
 
@@ -177,14 +176,12 @@ pub fn of_removed_stacks<'a>(
     path: &str,
 ) -> Vec<(&'a str, &'a NodeId, &'a Path)> {
     let relative = Path::new(path).strip_prefix(&stack.working_dir).ok();
-    let is_new = own_record(state, &stack.name, path).is_none() && !stack.working_dir.is_empty();
+    let is_new = copies(state, &stack.name, path).is_none() && !stack.working_dir.is_empty();
     let Some(relative) = relative.filter(|_| is_new) else {
         return Vec::new();
     };
-    let similar = records(state).filter_map(|(owner, former, record)| {
-        let Location::Node(home) = &record.location else {
-            return None;
-        };
+    let similar = recorded(state).filter_map(|(owner, former, copies)| {
+        let home = copies.primary()?;
         let is_removed = owner != stack.name && !state.stacks.contains_key(owner);
         let directory = Path::new(former).ancestors().nth(relative.iter().count())?;
         (is_removed && former != path && Path::new(former).ends_with(relative))
@@ -238,9 +235,15 @@ pub(crate) fn record(
         let data = data(&stack.name, path);
         match (location, survey) {
             (Some(Location::Node(home)), Some(survey)) if survey.is_missing(&home, path) => {
-                set_pending(draft, data, Location::Node(home));
+                // The next container creates it.
+                let now = draft.now;
+                records::change(draft, data, |copies| {
+                    if copies.primary() != Some(&home) || copies.is_created() {
+                        *copies = Copies::expected_on(&home, now);
+                    }
+                });
             }
-            (location, _) => set(draft, data, location),
+            (location, _) => records::set(draft, data, location),
         }
     }
     if let Some(survey) = survey {
@@ -288,9 +291,8 @@ fn check(
             .filter(|_| !survey.is_users_host(home))?;
         Some(node.name().to_owned())
     };
-    let (own, path_name) = (own_record(state, &stack.name, path), path.to_owned());
-    if let Some(record) = own.filter(|record| record.pending_since.is_none())
-        && let Location::Node(home) = &record.location
+    let (own, path_name) = (copies(state, &stack.name, path), path.to_owned());
+    if let Some(home) = own.filter(|own| own.is_created()).and_then(Copies::primary)
         && is_stateful
         && survey.is_missing(home, path)
         && let Some(node) = other_node(home)
@@ -303,8 +305,8 @@ fn check(
         return Ok(());
     }
     let left = former_paths(state, stack, path)
-        .filter(|(former, home, _)| survey.may_have_files(home, former))
-        .find_map(|(former, home, _)| Some((former.to_owned(), other_node(home)?)));
+        .filter(|(former, home)| survey.may_have_files(home, former))
+        .find_map(|(former, home)| Some((former.to_owned(), other_node(home)?)));
     left.map_or(Ok(()), |(former, node)| {
         let path = path_name;
         Err(HostPathError::LeftBehind { path, former, node })
@@ -324,7 +326,7 @@ fn locate(
     }
     let known = known_location(state, stack, path, survey);
     let (origin, mut holders) = (&survey.origin, survey.holders(path));
-    let is_kept = match known {
+    let is_kept = match &known {
         // The first files may appear at any moment. Readers prefer the files of the deploying host.
         Some(Location::Node(home))
             if !survey.may_have_files(home, path)
@@ -341,7 +343,7 @@ fn locate(
                     && !survey.is_missing(home, path)
                     && meets_constraints(state, stack, path, home)
             };
-            let mut owners = records(state).filter(|(_, other, _)| *other == path);
+            let mut owners = recorded(state).filter(|(_, other, _)| *other == path);
             survey.may_have_files(home, path)
                 || owners.any(|(owner, ..)| !users(state, owner, path).is_empty())
                 || !users(state, &stack.name, path).is_empty()
@@ -356,9 +358,9 @@ fn locate(
         Some(Location::AnyOf(_)) | None => false,
     };
     if is_kept {
-        return known.cloned();
+        return known;
     }
-    if let Some(Location::AnyOf(nodes)) = known {
+    if let Some(Location::AnyOf(nodes)) = &known {
         let is_silent =
             |node: &&NodeId| !survey.found.contains_key(*node) && state.nodes.contains_key(*node);
         holders.extend(nodes.iter().filter(is_silent).cloned());
@@ -380,37 +382,20 @@ fn is_copied(stack: &Stack, path: &str) -> bool {
 fn forget_emptied(draft: &mut Draft<'_>, stack: &Stack, survey: &Survey) {
     let state = draft.state();
     let emptied: Vec<Data> = unmounted(state, stack)
-        .filter(|(path, home, _)| !survey.may_have_files(home, path))
+        .filter(|(path, home)| !survey.may_have_files(home, path))
         .filter(|(path, ..)| users(state, &stack.name, path).is_empty())
         .filter(|(path, ..)| !has_writer(state, &stack.name, path))
-        .map(|(.., record)| record.data.clone())
+        .map(|(path, _)| data(&stack.name, path))
         .collect();
     for data in emptied {
-        set(draft, data, None);
+        records::set(draft, data, None);
     }
 }
 
-fn own_record<'a>(state: &'a State, stack: &str, path: &str) -> Option<&'a DataRecord> {
-    state.data.get(&data(stack, path).key()).map(AsRef::as_ref)
-}
-
-/// Returns the records of all host paths, each with its stack and its path.
-fn records(state: &State) -> impl Iterator<Item = (&str, &str, &DataRecord)> {
-    state.data.values().filter_map(|record| match &record.data {
-        Data::HostPath { stack, path } => Some((stack.as_str(), path.as_str(), record.as_ref())),
-        Data::Volume { .. } | Data::AnonymousVolumes { .. } => None,
-    })
-}
-
 /// Returns the paths that the stack has written to, and of which its new definition mounts no part.
-fn unmounted<'a>(
-    state: &'a State,
-    stack: &Stack,
-) -> impl Iterator<Item = (&'a str, &'a NodeId, &'a DataRecord)> {
-    records(state).filter_map(move |(owner, path, record)| {
-        let Location::Node(home) = &record.location else {
-            return None;
-        };
+fn unmounted<'a>(state: &'a State, stack: &Stack) -> impl Iterator<Item = (&'a str, &'a NodeId)> {
+    recorded(state).filter_map(move |(owner, path, copies)| {
+        let home = copies.primary()?;
         let is_mounted = || {
             let services = stack.services.values();
             let mut mounts = services.flat_map(|service| bind_mounts(&service.container));
@@ -420,7 +405,7 @@ fn unmounted<'a>(
                 None => overlaps(&mount.path, path),
             })
         };
-        (owner == stack.name && !is_mounted()).then_some((path, home, record))
+        (owner == stack.name && !is_mounted()).then_some((path, home))
     })
 }
 
@@ -430,7 +415,7 @@ fn former_paths<'a>(
     state: &'a State,
     stack: &Stack,
     path: &str,
-) -> impl Iterator<Item = (&'a str, &'a NodeId, &'a DataRecord)> {
+) -> impl Iterator<Item = (&'a str, &'a NodeId)> {
     let relative = Path::new(path).strip_prefix(&stack.working_dir).ok();
     let relative = relative.filter(|_| !stack.working_dir.is_empty());
     unmounted(state, stack).filter(move |(former, ..)| {
@@ -441,8 +426,7 @@ fn former_paths<'a>(
 /// Returns the node of a container that writes to a path whose record has no node, such as a
 /// container that Docker Compose created.
 fn writer_node(state: &State, stack: &str, path: &str, is_stateful: bool) -> Option<NodeId> {
-    let known = own_record(state, stack, path).map(|record| &record.location);
-    if !is_stateful || matches!(known, Some(Location::Node(_) | Location::Lost(_))) {
+    if !is_stateful || copies(state, stack, path).is_some_and(Copies::is_bound) {
         return None;
     }
     let writes = |task: &Task| {

@@ -8,14 +8,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use wharfie_model::content_template::is_template;
-use wharfie_model::data::{Data, Location};
+use wharfie_model::copies::Copies;
+use wharfie_model::data::Data;
 use wharfie_model::id::NodeId;
 use wharfie_model::service::{Service, ServiceSpec};
 use wharfie_model::task::{DesiredState, Task, TaskState};
 
 use super::filter::Filter;
 use crate::reconcile::colocation::Ties;
-use crate::reconcile::data::{self, Access, Requirement, host_paths};
+use crate::reconcile::data::{self, Access, Requirement, host_paths, records};
 use crate::state::State;
 
 /// Returns a requirement for each piece of a container's data that has no node yet, and that
@@ -103,9 +104,8 @@ fn fixed_nodes(state: &State, stack: &str, own: &ServiceSpec, data: &Data) -> BT
 fn has_no_node(state: &State, data: &Data) -> bool {
     match data {
         Data::Volume { name } => (state.volumes.get(name)).is_some_and(|it| it.node().is_none()),
-        Data::HostPath { stack, path } => {
-            let location = host_paths::location(state, stack, path);
-            !is_template(path) && matches!(location, None | Some(Location::AnyOf(_)))
+        Data::HostPath { path, .. } => {
+            !is_template(path) && !records::copies(state, data).is_some_and(Copies::is_bound)
         }
         Data::AnonymousVolumes { .. } => false,
     }

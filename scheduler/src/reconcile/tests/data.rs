@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use wharfie_model::data::Contents;
-use wharfie_model::data::{Data, Location};
+use wharfie_model::data::Data;
 use wharfie_model::id::NodeId;
 use wharfie_model::node::{Availability, Node, NodeStatus, Role};
 use wharfie_model::node_health::{AfterRestore, DiskPressure, DiskProblem, Handover};
@@ -1119,8 +1119,8 @@ fn a_restored_cluster_takes_host_paths_from_the_first_reports_only() {
     reports_volumes(&mut fleet, "n1", &["shop_data"]);
     for node in ["n2", "n1"] {
         fleet.report(node, &report);
-        let location = host_paths::location(&fleet.state, "later", "/srv/later");
-        assert_eq!(location, Some(&Location::Node(NodeId::new("n2"))));
+        let home = host_paths::home(&fleet.state, "later", "/srv/later");
+        assert_eq!(home, Some(&NodeId::new("n2")));
     }
 }
 
@@ -1189,9 +1189,8 @@ fn a_directory_that_is_still_empty_keeps_its_node_while_a_container_can_write_to
                 down(&mut fleet);
             }
             up(&mut fleet, next, "n1:/shop/data/");
-            let location = host_paths::location(&fleet.state, "shop", "/shop/data");
-            let home = Location::Node(NodeId::new("n1"));
-            assert_eq!(location, Some(&home), "{next}, {is_removed}");
+            let home = host_paths::home(&fleet.state, "shop", "/shop/data");
+            assert_eq!(home, Some(&NodeId::new("n1")), "{next}, {is_removed}");
         }
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use http::StatusCode;
-use scheduler::reconcile::data::host_paths::{BindMount, bind_mounts, location};
+use scheduler::reconcile::data::host_paths::{BindMount, bind_mounts, home};
 use scheduler::reconcile::data::survey::{
     Listing, Survey, known_location, left_behind, of_removed_stacks, paths_of,
 };
@@ -166,7 +166,7 @@ pub(super) fn check_available(
                 });
             }
             // Containers wait for an unresponsive node that had the files.
-            let is_expected = match known_location(state, stack, path, survey) {
+            let is_expected = match &known_location(state, stack, path, survey) {
                 Some(Location::Node(home)) => survey.may_have_files(home, path),
                 Some(Location::AnyOf(nodes)) => {
                     nodes.iter().any(|node| survey.may_have_files(node, path))
@@ -226,10 +226,7 @@ fn renamed_paths(
     let Some(new) = mounts.find(|mount| {
         mount.is_writable
             && !is_template(&mount.path)
-            && !matches!(
-                location(state, &stack.name, &mount.path),
-                Some(Location::Node(_))
-            )
+            && home(state, &stack.name, &mount.path).is_none()
     }) else {
         return Vec::new();
     };
@@ -337,7 +334,7 @@ fn warning(
         ));
     }
     let known = known_location(state, stack, path, survey);
-    if let Some(Location::Node(home)) = known
+    if let Some(Location::Node(home)) = &known
         && *home != survey.origin
         && holders.contains(&survey.origin)
     {

@@ -12,14 +12,13 @@ use http::StatusCode;
 use scheduler::control_plane::CommandError;
 use scheduler::control_plane::command::{Command, Dependencies, DeployOptions, Reply};
 use scheduler::control_plane::host_binding::bind_ports;
-use scheduler::reconcile::data::host_paths::{BindMount, location, replica_mounts};
+use scheduler::reconcile::data::host_paths::{BindMount, copies, home, replica_mounts};
 use scheduler::reconcile::data::survey::{Survey, check_one_off, paths_of};
 use scheduler::reconcile::data::{devices, joined_by_one_off, one_off_node};
 use scheduler::state::State;
 use wharfie_api_types::x::stack::{Accepted, RunCreated, RunRequest};
 use wharfie_model::cluster::Secret;
 use wharfie_model::container::NetworkMode;
-use wharfie_model::data::Location;
 use wharfie_model::dependency::shared_with;
 use wharfie_model::id::NodeId;
 use wharfie_model::service::ServiceSpec;
@@ -179,7 +178,7 @@ fn choose_node(
     let node = one_off_node(&state, stack, &body.spec, &context.node);
     let node = devices::one_off_node(&state, &body.stack, &body.spec, survey, node);
     let is_only_here = |mount: &BindMount| {
-        let is_data = location(&state, stack, &mount.path) == Some(&Location::Node(node.clone()));
+        let is_data = home(&state, stack, &mount.path) == Some(&node);
         let is_here = survey.has_files(&context.node, &mount.path);
         !is_data && is_here && !mount.has_copy && !survey.has_files(&node, &mount.path)
     };
@@ -187,7 +186,7 @@ fn choose_node(
     let is_new_output = |mount: &BindMount| {
         node != context.node
             && mount.is_writable
-            && location(&state, stack, &mount.path).is_none()
+            && copies(&state, stack, &mount.path).is_none()
             && !survey.has_files(&node, &mount.path)
     };
     let mut mounts = replica_mounts(stack, &body.spec, 1).into_iter();
@@ -218,11 +217,11 @@ fn drop_copies_of_own_files(
     survey: &Survey,
     node: &NodeId,
 ) {
-    let (state, here) = (context.state(), Location::Node(node.clone()));
+    let state = context.state();
     let copies = &mut Arc::make_mut(&mut body.spec.container).bind_copies;
     copies.retain(|path, _| {
         let is_own =
-            survey.is_users_host(node) || location(&state, &body.stack.name, path) == Some(&here);
+            survey.is_users_host(node) || home(&state, &body.stack.name, path) == Some(node);
         !(is_own && survey.has_files(node, path))
     });
 }

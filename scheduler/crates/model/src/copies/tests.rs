@@ -6,7 +6,7 @@ const NOW: Timestamp = Timestamp::EPOCH;
 
 type Transition = (&'static str, fn(&mut Copies, &NodeId));
 
-const TRANSITIONS: [Transition; 20] = [
+const TRANSITIONS: [Transition; 21] = [
     ("limit_to", |copies, node| {
         copies.limit_to([node.clone()].into())
     }),
@@ -30,6 +30,9 @@ const TRANSITIONS: [Transition; 20] = [
     ("delete_former", |copies, _| copies.delete_former()),
     ("cancel_deletions", |copies, _| copies.cancel_deletions()),
     ("lose", |copies, node| copies.lose(node, "gone")),
+    ("lose_candidate", |copies, node| {
+        copies.lose_candidate(node, "gone")
+    }),
     ("discard", |copies, _| copies.discard()),
 ];
 
