@@ -19,7 +19,7 @@ use wharfie_model::volume::Volume;
 use wharfie_syntax::value::format_duration;
 
 use crate::assignment::spec_of;
-use crate::reconcile::data::{awaited, image_volumes};
+use crate::reconcile::data::{awaited, outside_snapshots};
 use crate::reconcile::{own_volumes, slot, volume_copies};
 use crate::state::State;
 
@@ -209,7 +209,7 @@ fn is_with_repository(state: &State, volume: &Volume) -> bool {
 /// Returns one sentence for each backup that is late or has failed.
 pub fn warnings(state: &State, now: Timestamp) -> Vec<String> {
     let mut warnings = Vec::from_iter(missing_repository(state));
-    warnings.extend(image_volumes::all_warnings(state));
+    warnings.extend(outside_snapshots::all_warnings(state));
     for (name, (_, status)) in scheduled(state) {
         let volume = state.volumes.get(name);
         let subject = volume.map_or_else(

@@ -274,7 +274,7 @@ fn warnings(state: &State, service: &Service) -> Vec<String> {
             availability::killed(state, service)
                 .map(|slot| availability::kill_notice(service, slot)),
         )
-        .chain(data::image_volumes::warnings(state, &service.spec))
+        .chain(data::outside_snapshots::warnings(state, &service.spec))
         .chain(restores(state, service))
         .collect()
 }

@@ -144,7 +144,7 @@ pub(super) fn by_service(
             warnings.extend(left_by_global_service(after, new));
         }
         warnings.extend(renewed(after, new));
-        warnings.extend(data::image_volumes::warnings(after, &new.spec));
+        warnings.extend(data::outside_snapshots::warnings(after, &new.spec));
         warnings.extend(old.and_then(|old| written_by_both_versions(after, old, new)));
         if !is_deployed && !new.is_job() && !has_anonymous_volumes(after, new) {
             warnings.extend(brought_back(before, stack, &new.spec, direction));

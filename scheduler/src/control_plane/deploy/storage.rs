@@ -14,7 +14,7 @@ use wharfie_model::volume::{Volume, VolumeSpec};
 use crate::control_plane::error::CommandError;
 use crate::control_plane::history;
 use crate::reconcile::data::host_paths::bind_mounts;
-use crate::reconcile::data::image_volumes;
+use crate::reconcile::data::outside_snapshots;
 use crate::reconcile::own_volumes;
 use crate::state::{Change, Draft, State};
 
@@ -98,8 +98,8 @@ pub(super) fn check_image_volumes(
         {
             // `volumes_from` may supply that path, which only the node can tell.
             let container = &user.spec.container;
-            if let Some(path) =
-                image_volumes::unmounted(container).find(|_| container.volumes_from.is_empty())
+            if let Some(path) = outside_snapshots::image_volumes(container)
+                .find(|_| container.volumes_from.is_empty())
             {
                 let (path, name) = (path.display(), &user.spec.name);
                 return refuse(
@@ -256,7 +256,7 @@ fn other_local_data(spec: &ServiceSpec) -> Option<String> {
     (bind.map(|it| format!("bind mount {}", it.path)))
         .or_else(|| anonymous.map(|it| format!("the anonymous volume at {}", it.target)))
         .or_else(|| {
-            let directory = image_volumes::unmounted_database(&spec.container)?;
+            let directory = outside_snapshots::unmounted_database(&spec.container)?;
             Some(format!("the database in {}", directory.display()))
         })
 }

@@ -27,7 +27,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use scheduler::reconcile::data::image_volumes;
+use scheduler::reconcile::data::outside_snapshots;
 use scheduler::state::State;
 use tokio::time::timeout;
 use wharfie_distribution::puller;
@@ -135,7 +135,7 @@ pub(super) async fn resolve_all(
             // Containers report only their own image, so the next deployment needs a pin to compare with. If the registry
             // fails, the container reports the error when it pulls.
             // The pin also tells where the image keeps data.
-            let needs_pin = is_mounted || image_volumes::are_relevant(stack, service);
+            let needs_pin = is_mounted || outside_snapshots::needs_image_volumes(stack, service);
             if needs_pin && pin.is_none() && resolution.known.is_none() && state.nodes.len() <= 1 {
                 pin = ask_registry(context, &resolution)
                     .await

@@ -15,7 +15,7 @@ use wharfie_syntax::path::clean;
 use crate::state::State;
 
 /// Returns the paths of the image's volumes that no mount replaces. They are unknown until the image is pinned.
-pub(crate) fn unmounted(container: &ContainerSpec) -> impl Iterator<Item = PathBuf> {
+pub(crate) fn image_volumes(container: &ContainerSpec) -> impl Iterator<Item = PathBuf> {
     let declared = container.pin.iter().flat_map(|pin| &pin.volumes);
     (declared.map(|it| absolute(it))).filter(|path| {
         container
@@ -26,7 +26,7 @@ pub(crate) fn unmounted(container: &ContainerSpec) -> impl Iterator<Item = PathB
 }
 
 /// Returns whether a deployment has to know the volumes of a service's image.
-pub fn are_relevant(stack: &Stack, spec: &ServiceSpec) -> bool {
+pub fn needs_image_volumes(stack: &Stack, spec: &ServiceSpec) -> bool {
     let mut declared = stack.volumes.values().chain(spec.volume_templates.values());
     spec.container.on_node_loss.is_some()
         || !spec.policy.bind_backups.is_empty()
@@ -79,7 +79,7 @@ pub(crate) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
                 "the service puts it in an anonymous volume",
             )
         });
-    let of_image = unmounted(container)
+    let of_image = image_volumes(container)
         .map(|path| (path, "the image's `VOLUME` puts it in an anonymous volume"));
     let anonymous = Vec::from_iter(of_image.chain(declared));
     let database = unmounted_database(container)
