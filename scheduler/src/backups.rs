@@ -5,6 +5,7 @@ pub(crate) mod discarded;
 pub mod failover;
 pub mod new_host;
 pub mod retention;
+pub(crate) mod take_back;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -110,6 +111,7 @@ fn is_due(state: &State, volume: &Volume, now: Timestamp) -> bool {
     if !exists
         || volume.removing
         || volume.copy.is_some()
+        || volume.spec.set_aside_from.is_some()
         || volume_copies::is_unreachable(state, volume)
     {
         return false;

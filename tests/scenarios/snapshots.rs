@@ -194,6 +194,35 @@ fn a_lost_host_is_replaced_from_its_snapshot_and_keeps_its_newer_data() {
 }
 
 #[test]
+fn data_that_was_set_aside_can_be_adopted() {
+    let storage = Storage::new();
+    let cluster = on_worker(&storage, "restore");
+    let host = cluster.host(0);
+    cluster.isolate(1);
+    wait_for(
+        host,
+        "-p app rollout history",
+        "volume app_data was restored",
+    );
+    wait_for(host, WORD, "saved");
+    cluster.heal();
+    host.wharfie("-p app stop -t0").succeeds();
+    for volume in ["app_data", "app_log"] {
+        eventually("the node has reported its data", || {
+            let ran = host.wharfie(&format!("volume adopt {volume} node1"));
+            (ran.stdout.trim() == volume)
+                .then_some(())
+                .ok_or_else(|| ran.to_string())
+        });
+    }
+    host.wharfie("-p app start").succeeds();
+    wait_for(host, WORD, "newer");
+    host.wharfie("-p app why db")
+        .says("has an unused copy of volume `app_data`");
+    assert_eq!(host.wharfie("volume ls -q").stdout, "app_data\napp_log\n");
+}
+
+#[test]
 fn one_command_restores_the_volumes_of_a_dead_host() {
     let storage = Storage::new();
     let mut cluster = on_worker(&storage, "wait");

@@ -5,7 +5,7 @@ use std::time::Duration;
 use wharfie_model::time::Timestamp;
 use wharfie_model::volume::Volume;
 
-use super::failover::SET_ASIDE_LABEL;
+use super::take_back::origin;
 use crate::state::State;
 
 /// How long a restore is reported if there is no former copy, whose removal would end the report.
@@ -30,8 +30,7 @@ pub(crate) fn all(state: &State, now: Timestamp) -> impl Iterator<Item = Discard
 pub(crate) fn is_total_loss(state: &State, volume: &Volume) -> bool {
     let status = volume.backup_status();
     let is_its_copy = |other: &Volume| {
-        other.spec.labels.get(SET_ASIDE_LABEL) == Some(&volume.spec.name)
-            && Some(other.created_at) > status.restored_at
+        origin(other) == Some(&volume.spec.name) && Some(other.created_at) > status.restored_at
     };
     // After `cluster restore`, there is no snapshot of its own yet.
     volume.copies.is_lost()
@@ -40,14 +39,14 @@ pub(crate) fn is_total_loss(state: &State, volume: &Volume) -> bool {
 }
 
 fn set_aside<'a>(state: &State, aside: &'a Volume) -> Option<Discarded<'a>> {
-    let volume = aside.spec.labels.get(SET_ASIDE_LABEL)?;
+    let volume = origin(aside)?;
     let (name, node) = (&aside.spec.name, state.nodes.get(aside.node()?)?.name());
     Some(Discarded {
         volume,
         record: aside,
         at: aside.created_at,
         detail: format!(
-            "the later changes are only in volume {name} on node {node}. Recover what you need from it, and then run `wharfie volume rm {name}`"
+            "the later changes are only in volume {name} on node {node}. To go back to it, stop the containers and run `wharfie volume adopt {name} {node}`. Or recover what you need from it, and then run `wharfie volume rm {name}`"
         ),
     })
 }

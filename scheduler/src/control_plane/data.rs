@@ -15,6 +15,7 @@ use wharfie_model::volume::Volume;
 
 use super::command::Reply;
 use super::error::CommandError;
+use crate::backups::take_back;
 use crate::reconcile::data::survey::Survey;
 use crate::reconcile::data::{abandoned, devices, host_paths, inventory, loss, records};
 use crate::reconcile::{slot, volume_copies};
@@ -118,6 +119,11 @@ fn with_anonymous_volumes<'a>(state: &'a State, name: &str) -> Option<&'a Arc<Ta
 
 fn adopt_volume(draft: &mut Draft<'_>, name: &str, node: &NodeId) -> Result<(), CommandError> {
     let state = draft.state();
+    let aside = data_set_aside(state, name, node)?;
+    let name = aside
+        .as_deref()
+        .and_then(take_back::origin)
+        .map_or(name, String::as_str);
     let Some(volume) = state.volumes.get(name).cloned() else {
         let volume = name.to_owned();
         return Err(CommandError::UnknownVolume { volume });
@@ -125,16 +131,22 @@ fn adopt_volume(draft: &mut Draft<'_>, name: &str, node: &NodeId) -> Result<(), 
     if volume.spec.is_shared() {
         return Err(not_adopted(name, "it is shared, so it is on no node"));
     }
+    if let Some(reason) = aside
+        .as_ref()
+        .and_then(|aside| take_back::obstacle(state, aside, &volume, node))
+    {
+        return Err(not_adopted(name, reason));
+    }
     let has_leftovers = volume.copies.any(CopyKind::is_own) && !loss::is_per_node(state, name);
     if volume.node() == Some(node) && !has_leftovers {
         return Ok(());
     }
-    if volume.removing || volume.copy.is_some() {
-        return Err(not_adopted(name, "it is being removed or copied"));
+    if volume.removing || volume.copy.is_some() || volume.spec.set_aside_from.is_some() {
+        return Err(not_adopted(name, "it is being removed, copied or renamed"));
     }
     // Any node can mount the device in the driver options.
     let has_copy = volume.copies.is_in_use_on(node) || volume.copies.is_unused_on(node);
-    if !has_copy && volume.spec.is_plain() {
+    if !has_copy && aside.is_none() && volume.spec.is_plain() {
         return Err(not_adopted(name, "the node has no unused copy of it"));
     }
     let is_running = |task: &Arc<Task>| {
@@ -152,8 +164,30 @@ fn adopt_volume(draft: &mut Draft<'_>, name: &str, node: &NodeId) -> Result<(), 
             "containers still use it; stop them first",
         ));
     }
-    inventory::adopt(draft, &volume, node);
+    let renamed = aside
+        .as_ref()
+        .map(|aside| take_back::begin(draft, aside, &volume));
+    inventory::adopt(draft, renamed.as_ref().unwrap_or(&volume), node);
     Ok(())
+}
+
+/// Returns the data that a failover has set aside on the node, unless the node has a copy with this very name.
+fn data_set_aside(
+    state: &State,
+    name: &str,
+    node: &NodeId,
+) -> Result<Option<Arc<Volume>>, CommandError> {
+    let has_copy = state.volumes.get(name).is_some_and(|volume| {
+        take_back::origin(volume).is_none()
+            && (volume.copies.is_in_use_on(node) || volume.copies.is_unused_on(node))
+    });
+    let mut found = take_back::find(state, name, node);
+    found.retain(|_| !has_copy);
+    if found.len() > 1 {
+        let reason = "its data was set aside several times on that node; adopt one of those volumes by its name in `wharfie volume ls`";
+        return Err(not_adopted(name, reason));
+    }
+    Ok(found.pop())
 }
 
 /// Adopts a directory and the mounted paths below it, in all stacks.

@@ -162,6 +162,9 @@ fn obstacle(state: &State, volume: &Volume, to: Option<&NodeId>) -> Option<&'sta
     if volume_copies::is_unreachable(state, volume) {
         return Some("its node is down");
     }
+    if volume.spec.set_aside_from.is_some() {
+        return Some("its node has not renamed it yet");
+    }
     if volume_copies::would_interrupt_job(state, &volume.spec.name) {
         return Some(
             "a job or a one-off container shares a namespace with a container that uses it; wait for it to exit, or stop it",

@@ -303,7 +303,7 @@ impl Planner<'_> {
                     continue;
                 }
                 // The report tells the leader that the volume is lost.
-                (false, None) if volume.must_exist => continue,
+                (false, None) if self.is_lost(&volume.spec.name) => continue,
                 (false, None) => "it is assigned, but missing",
                 (false, Some(None)) => "its description on disk is damaged",
                 // Its removal would otherwise delete the plugin's volume.
@@ -462,9 +462,13 @@ impl Planner<'_> {
     }
 
     fn is_lost(&self, volume: &str) -> bool {
+        let exists = |name: &str| self.observed.volumes.contains_key(name);
         let mut assigned = self.wanted.assignment.volumes.iter();
-        !self.observed.volumes.contains_key(volume)
-            && assigned.any(|assigned| assigned.must_exist && assigned.spec.name == volume)
+        !exists(volume)
+            && assigned.any(|assigned| {
+                let can_be_renamed = assigned.spec.set_aside_from.as_deref().is_some_and(exists);
+                assigned.must_exist && assigned.spec.name == volume && !can_be_renamed
+            })
     }
 
     fn start_after(&self, task: &AssignedTask) -> Timestamp {

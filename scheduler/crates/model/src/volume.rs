@@ -32,8 +32,8 @@ pub struct VolumeSpec {
     /// `x-wharfie: {snapshot: before-update}`
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub snapshot_before_update: bool,
-    /// The volume whose directory the node renames to create this one, after that volume was
-    /// restored on another node. Cleared when the node reports the new name.
+    /// The volume whose directory the node renames to create this one: to set data aside after
+    /// a restore on another node, or to take it back. Cleared when the node reports the new name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub set_aside_from: Option<String>,
     /// Whether the volume only stands for a bind mount with `backup`, whose source is its `device`.

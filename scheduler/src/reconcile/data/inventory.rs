@@ -16,7 +16,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use wharfie_model::copies::Copies;
 use wharfie_model::data::Location;
 use wharfie_model::id::NodeId;
 use wharfie_model::node::Node;
@@ -59,7 +58,10 @@ pub(crate) fn observe(draft: &mut Draft<'_>, node: &NodeId, present: &[VolumeSpe
     for volume in state.volumes.values().filter(|volume| !volume.removing) {
         let is_present = present.contains_key(volume.spec.name.as_str());
         if volume.node() == Some(&node.id) {
-            observe_home(draft, volume, node, is_present);
+            let former_name = volume.spec.set_aside_from.as_deref();
+            if is_present || !former_name.is_some_and(|name| present.contains_key(name)) {
+                observe_home(draft, volume, node, is_present);
+            }
         } else if volume.spec.is_shared() {
             if is_present {
                 records::change_volume(draft, volume, |copies| copies.add_mount_point(&node.id));
@@ -128,15 +130,20 @@ pub(crate) fn adopt(draft: &mut Draft<'_>, volume: &Volume, node: &NodeId) {
 }
 
 fn observe_home(draft: &mut Draft<'_>, volume: &Volume, node: &Node, is_present: bool) {
+    let is_created = volume.copies.is_created();
     // With driver options, the data is outside the volume's directory, which can be recreated.
-    if is_present == volume.copies.is_created() || !volume.spec.is_plain() {
+    if !is_present && !is_created || !volume.spec.is_plain() {
+        return;
+    }
+    if is_present && is_created && volume.spec.set_aside_from.is_none() {
         return;
     }
     let mut volume = volume.clone();
     // The node must never rename a later volume with the former name.
     volume.spec.set_aside_from = None;
     if is_present {
-        return records::change_volume(draft, &volume, Copies::confirm);
+        volume.copies.confirm();
+        return draft.push(Change::SetVolume(Arc::new(volume)));
     }
     if loss::has_no_home(draft.state(), &volume) {
         let now = draft.now;

@@ -19,6 +19,7 @@ use wharfie_model::volume::Volume;
 
 use super::{held_by, host_paths, keeps_anonymous_volumes, records, requirements, standalone};
 use crate::assignment::spec_of;
+use crate::backups::take_back;
 use crate::reconcile::{allocate, own_volumes};
 use crate::state::{Change, Draft, State, is_on_node};
 
@@ -63,10 +64,16 @@ pub(crate) fn lose_node(draft: &mut Draft<'_>, node: &Node, survives: impl Fn(&D
 
 /// Marks a volume as lost on a node. A global service continues with its data on the other nodes.
 pub(crate) fn lose_volume(draft: &mut Draft<'_>, volume: &Volume, node: &Node) {
-    if volume.spec.set_aside_from.is_some() || volume.spec.is_for_bind {
+    let was_never_set_aside =
+        volume.spec.set_aside_from.is_some() && take_back::origin(volume).is_some();
+    if was_never_set_aside || volume.spec.is_for_bind {
         return draft.push(Change::RemoveVolume(volume.spec.name.clone()));
     }
     let mut volume = volume.clone();
+    volume
+        .spec
+        .set_aside_from
+        .take_if(|_| volume.copies.primary() == Some(&node.id));
     if volume.removing || has_no_home(draft.state(), &volume) {
         volume.copies.forget(&node.id);
     } else {

@@ -7,17 +7,19 @@ use wharfie_model::backup::{
     BackupPolicy, BackupStatus, Repository, RepositoryAccess, SnapshotMark,
 };
 use wharfie_model::cluster::Secret;
+use wharfie_model::copies::CopyKind;
 use wharfie_model::fencing::NodeLossPolicy;
 use wharfie_model::id::NodeId;
 use wharfie_model::image::ImagePin;
 use wharfie_model::node::Role;
 use wharfie_model::stack::Stack;
+use wharfie_model::task_report::Report;
 use wharfie_model::volume::{Volume, VolumeSpec};
 
 use super::fleet::Fleet;
 use crate::backups::{self, before_update, failover};
 use crate::control_plane::CommandError;
-use crate::control_plane::command::{Command, DeployOptions, Volumes};
+use crate::control_plane::command::{Command, CopyStep, DeployOptions, Force, Volumes};
 use crate::control_plane::tests::world::stack;
 use crate::plan::shared_storage;
 use crate::reconcile::volume_copies;
@@ -272,6 +274,115 @@ fn a_restore_is_reported_until_the_former_data_is_removed() {
     assert_eq!(urgent(&fleet), ["restore/shop_data"]);
     fleet.now = fleet.now.plus(HOUR * 24);
     assert!(urgent(&fleet).is_empty());
+}
+
+fn has_volume(fleet: &mut Fleet, node: &str, name: &str) {
+    let spec = VolumeSpec {
+        name: name.into(),
+        ..VolumeSpec::default()
+    };
+    let report = Report {
+        volumes: Some(vec![spec]),
+        ..Report::default()
+    };
+    fleet.report(node, &report);
+    fleet.settle();
+}
+
+fn adopt(fleet: &mut Fleet, name: &str, node: &str) -> Result<(), String> {
+    let (name, node) = (name.to_owned(), NodeId::new(node));
+    fleet
+        .command(Command::AdoptData { name, node })
+        .map_err(|error| error.to_string())?;
+    fleet.settle();
+    Ok(())
+}
+
+/// Restores the volume on `n2`, lets `n1` return, and stops the service. Returns the name of the data on `n1`.
+fn failed_over() -> (Fleet, String) {
+    let mut fleet = restorable();
+    fleet.down("n1");
+    let volumes = vec!["shop_data".to_owned()];
+    fleet
+        .command(Command::FenceNode { node: "n1".into() })
+        .unwrap();
+    fleet.command(Command::SetVolumesAside { volumes }).unwrap();
+    let to = Some(NodeId::new("n2"));
+    for step in [CopyStep::Begin { to }, CopyStep::Finish([].into())] {
+        let (volume, copy) = ("shop_data".to_owned(), "c1".to_owned());
+        fleet
+            .command(Command::CopyVolume { volume, copy, step })
+            .unwrap();
+        fleet.settle();
+    }
+    let aside = fleet
+        .state
+        .volumes
+        .keys()
+        .find(|name| *name != "shop_data")
+        .unwrap()
+        .clone();
+    assert!(
+        adopt(&mut fleet, "shop_data", "n1")
+            .unwrap_err()
+            .contains("has not reported")
+    );
+    fleet.back("n1");
+    has_volume(&mut fleet, "n1", &aside);
+    assert!(
+        adopt(&mut fleet, "shop_data", "n1")
+            .unwrap_err()
+            .contains("stop them first")
+    );
+    let (stack, services) = ("shop".to_owned(), vec!["db".to_owned()]);
+    fleet
+        .command(Command::StopServices {
+            stack,
+            services,
+            grace_seconds: None,
+        })
+        .unwrap();
+    fleet.settle();
+    (fleet, aside)
+}
+
+#[test]
+fn data_that_was_set_aside_is_adopted_under_either_name() {
+    for uses_its_own_name in [false, true] {
+        let (mut fleet, aside) = failed_over();
+        let name = if uses_its_own_name {
+            &aside
+        } else {
+            "shop_data"
+        };
+        adopt(&mut fleet, name, "n1").unwrap();
+        assert!(!fleet.state.volumes.contains_key(&aside));
+        // A report from before the rename changes nothing.
+        has_volume(&mut fleet, "n1", &aside);
+        assert_eq!(volume(&fleet).spec.set_aside_from.as_ref(), Some(&aside));
+        has_volume(&mut fleet, "n1", "shop_data");
+        assert_eq!(volume(&fleet).spec.set_aside_from, None);
+        let kinds = Vec::from_iter(volume(&fleet).copies.iter().map(|(_, kind)| kind));
+        assert_eq!(kinds, [CopyKind::Primary, CopyKind::Former]);
+        let users = volume_copies::users(&fleet.state, "shop_data");
+        assert_eq!(users.last().unwrap().node, Some(NodeId::new("n1")));
+    }
+}
+
+#[test]
+fn data_that_vanishes_before_it_is_taken_back_is_lost_and_the_restored_copy_stays() {
+    for is_node_removed in [false, true] {
+        let (mut fleet, _) = failed_over();
+        adopt(&mut fleet, "shop_data", "n1").unwrap();
+        if is_node_removed {
+            let (node, force) = ("n1".to_owned(), Force::Yes);
+            fleet.command(Command::RemoveNode { node, force }).unwrap();
+        } else {
+            has_volume(&mut fleet, "n1", "other");
+        }
+        assert_eq!(volume(&fleet).copies.lost_on(), Some("n1"));
+        adopt(&mut fleet, "shop_data", "n2").unwrap();
+    }
 }
 
 #[test]

@@ -94,11 +94,12 @@ fn draw_assignment(shorthand: &str) -> Assignment {
             }),
             ("vol", state) => assignment.volumes.push(AssignedVolume {
                 spec: VolumeSpec {
-                    name: "vol".into(),
+                    name: if state == "renamed" { "back" } else { "vol" }.into(),
+                    set_aside_from: (state == "renamed").then(|| "vol".into()),
                     ..VolumeSpec::default()
                 },
                 remove: state == "remove",
-                must_exist: state == "created",
+                must_exist: matches!(state, "created" | "renamed"),
             }),
             (left, state) => assignment.tasks.push(Arc::new(draw_words(left, state))),
         }
@@ -381,6 +382,12 @@ fn a_volume_is_removed_only_on_request() {
     check("vol=remove", "vol", "remove vol");
     check("vol=remove", "", "");
     check("vol=external", "", "");
+}
+
+#[test]
+fn data_is_taken_back_only_if_it_is_there() {
+    check("vol=renamed", "vol", "make back");
+    check("vol=renamed", "", "");
 }
 
 #[test]
