@@ -585,7 +585,7 @@ fn check_data(state: &State, node: &Node, force: Force) -> Result<(), CommandErr
     }
     Err(CommandError::NodeHasData {
         node: node.name().to_owned(),
-        data: data.iter().map(ToString::to_string).collect(),
+        data: Vec::from_iter(data),
     })
 }
 

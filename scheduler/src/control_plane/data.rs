@@ -17,7 +17,7 @@ use super::command::Reply;
 use super::error::CommandError;
 use crate::backups::take_back;
 use crate::reconcile::data::survey::Survey;
-use crate::reconcile::data::{abandoned, devices, host_paths, inventory, loss, records};
+use crate::reconcile::data::{self, abandoned, devices, host_paths, inventory, loss, records};
 use crate::reconcile::{slot, volume_copies};
 use crate::state::{Change, Draft, State};
 
@@ -42,6 +42,14 @@ pub(super) fn discard(
             Data::Volume { .. } => false,
         };
         lost.extend(recorded.filter(is_unused).cloned());
+    }
+    if lost.is_empty() && data::means_anonymous_volumes(draft.state(), name) {
+        return Err(CommandError::DataProtection {
+            problem: format!(
+                "`{name}` is not lost: anonymous volumes that a node still has go with their container"
+            ),
+            remedy: data::ANONYMOUS_VOLUMES_HINT.to_owned(),
+        });
     }
     if lost.is_empty() {
         let name = name.to_owned();

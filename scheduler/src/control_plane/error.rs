@@ -8,10 +8,12 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use wharfie_model::autoscale::AutoscaleError;
+use wharfie_model::data::Data;
 use wharfie_model::dependency::Cycle;
 use wharfie_model::id::NodeId;
 use wharfie_model::quantity::plural;
 
+use crate::reconcile::data::ANONYMOUS_VOLUMES_HINT;
 use crate::reconcile::data::survey::HostPathError;
 use crate::reconcile::disruption::BudgetError;
 use crate::scope::Refusal;
@@ -37,6 +39,17 @@ impl fmt::Display for NodeBusyReason {
             Self::NotDown => "not down",
         })
     }
+}
+
+fn data_hint(data: &[Data]) -> String {
+    let hint = "Move the data first (`wharfie volume move`), or add `--force`: services then wait until it is restored (`wharfie volume restore`) or discarded (`wharfie volume discard`). Containers created by `docker run` are removed with the node.";
+    if data
+        .iter()
+        .any(|data| matches!(data, Data::AnonymousVolumes { .. }))
+    {
+        return format!("{hint} {ANONYMOUS_VOLUMES_HINT}");
+    }
+    hint.to_owned()
 }
 
 /// Returns the end of a sentence about a node's data; empty if there is no data.
@@ -346,8 +359,8 @@ pub enum CommandError {
     VolumeNotCopied { volume: String, reason: StaticText },
     #[error(transparent)]
     OverBudget(#[from] BudgetError),
-    #[error("node `{node}` has the only copy of the data of {}", .data.join(", "))]
-    NodeHasData { node: String, data: Vec<String> },
+    #[error("node `{node}` has the only copy of the data of {}", Vec::from_iter(.data.iter().map(ToString::to_string)).join(", "))]
+    NodeHasData { node: String, data: Vec<Data> },
     #[error(transparent)]
     HostPath(#[from] HostPathError),
     #[error(
@@ -553,9 +566,7 @@ impl CommandError {
             Self::NotAManager { managers } if !managers.is_empty() => {
                 Some(format!("Run this command on a manager: {}.", join(managers)))
             }
-            Self::NodeHasData { .. } => Some(
-                "Move the data first (`wharfie volume move`), or add `--force`: services then wait until it is restored (`wharfie volume restore`) or discarded (`wharfie volume discard`). Containers created by `docker run` are removed with the node.".into(),
-            ),
+            Self::NodeHasData { data, .. } => Some(data_hint(data)),
             Self::VolumesNotTakenOver { container } => Some(format!(
                 "If it has never run, start it with `wharfie container start {container}` and try again. Otherwise copy the data that you need, and remove the container with `wharfie container rm -f {container}`."
             )),

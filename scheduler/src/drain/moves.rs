@@ -32,6 +32,7 @@ pub struct VolumeMove {
 /// Returns the moves, and a sentence for each piece of data that cannot move.
 pub(super) fn plan(state: &State, from: &Node) -> (Vec<VolumeMove>, Vec<String>) {
     let (mut moves, mut immovable) = (Vec::<VolumeMove>::new(), Vec::new());
+    let mut has_anonymous_volumes = false;
     for data in data::loss::on_node(state, &from.id) {
         match &data {
             _ if is_per_node(state, from, &data) => {}
@@ -41,10 +42,12 @@ pub(super) fn plan(state: &State, from: &Node) -> (Vec<VolumeMove>, Vec<String>)
                 Err(reason) => immovable.push(format!("{data}: {reason}")),
             },
             Data::HostPath { .. } | Data::AnonymousVolumes { .. } => {
+                has_anonymous_volumes |= matches!(data, Data::AnonymousVolumes { .. });
                 immovable.push(format!("{data}: only named volumes can move"));
             }
         }
     }
+    immovable.extend(has_anonymous_volumes.then(|| data::ANONYMOUS_VOLUMES_HINT.to_owned()));
     moves.sort_by_cached_key(|it| (start_rank(state, &it.volumes), it.waits));
     (moves, immovable)
 }

@@ -40,10 +40,17 @@ use wharfie_model::id::NodeId;
 use wharfie_model::node::{Availability, Node};
 use wharfie_model::service::{Service, ServiceSpec};
 use wharfie_model::task::{DesiredState, Task};
+use wharfie_model::volume::is_generated_name;
 
-use super::{own_volumes, place};
+use super::{own_volumes, place, slot};
 use crate::assignment::{filled_for_slot, joined_containers, joined_from, spec_of};
 use crate::state::{Draft, State, is_on_node};
+
+/// How to free a node of anonymous volumes, for the commands that they make fail.
+pub const ANONYMOUS_VOLUMES_HINT: &str = "Anonymous volumes cannot move. To start on another node without their data, run `wharfie node drain NODE`, \
+    and then `wharfie up -d --force-recreate --renew-anon-volumes SERVICE`. To keep the data, or if other data ties the container to its node, \
+    save the files with `wharfie cp`, mount a named volume at each path, run the same `up`, and copy the files back. \
+    If `docker run` created the container, remove it with `wharfie container rm -fv`.";
 
 /// Data that a container needs, and the nodes that have it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -295,6 +302,12 @@ pub(crate) fn constraint_conflicts(state: &State, stack: &str, spec: &ServiceSpe
 /// starts with new ones.
 pub(crate) fn keeps_anonymous_volumes(service: &Service, task: &Task) -> bool {
     task.status.anonymous_volumes && task.desired != DesiredState::Remove && !service.is_job()
+}
+
+/// Returns whether a name that no named volume has stands for an anonymous volume, or for a container that has some.
+pub fn means_anonymous_volumes(state: &State, name: &str) -> bool {
+    let is_container = slot::named(state, name).is_some_and(|task| task.status.anonymous_volumes);
+    !state.volumes.contains_key(name) && (is_container || is_generated_name(name))
 }
 
 /// Binds a container's named volumes and host paths to its node, unless they already have a node.

@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use wharfie_model::data::Contents;
-use wharfie_model::data::Data;
+use wharfie_model::data::{Contents, Data};
 use wharfie_model::id::NodeId;
 use wharfie_model::node::{Availability, Node, NodeStatus, Role};
 use wharfie_model::node_health::{AfterRestore, DiskPressure, DiskProblem, Handover};
@@ -17,7 +16,7 @@ use wharfie_model::volume::VolumeSpec;
 use super::fleet::{FULL, Fate, Fleet};
 use crate::control_plane::CommandError;
 use crate::control_plane::command::{
-    Command, CopyStep, Dependents, DeployOptions, Force, Orphans, Start, Volumes,
+    Command, CopyStep, Dependents, DeployOptions, Force, Orphans, Recreate, Start, Volumes,
 };
 use crate::control_plane::restore::{NewHost, restore};
 use crate::control_plane::tests::world::{rollback_of, stack};
@@ -650,6 +649,36 @@ fn renewed_anonymous_volumes_free_a_container_from_its_node() {
     run(&mut fleet, Command::Deploy { stack, options }).unwrap();
     fleet.run(30);
     assert_eq!(fleet.shown(), "n1: | n2: db.1 | n3:");
+}
+
+#[test]
+fn the_refusals_name_a_way_to_free_a_node_of_anonymous_volumes_and_it_works() {
+    let mut fleet = with_db("anonymous");
+    let node = NodeId::new("n1");
+    let leave = || Command::LeaveCluster {
+        node: node.clone(),
+        force: Force::No,
+    };
+    let discard = Command::DiscardData {
+        name: "shop-db-1".into(),
+        survey: None,
+    };
+    for command in [leave(), discard] {
+        let hint = run(&mut fleet, command).unwrap_err().hint().unwrap();
+        assert!(hint.contains("--renew-anon-volumes"), "{hint}");
+    }
+    fleet.drain(node.as_str());
+    fleet.run(30);
+    let options = DeployOptions {
+        anonymous_volumes: AnonymousVolumes::Renew,
+        recreate: Recreate::Always,
+        ..DeployOptions::default()
+    };
+    let stack = stack("shop", "db v1");
+    run(&mut fleet, Command::Deploy { stack, options }).unwrap();
+    fleet.run(30);
+    assert_eq!(fleet.serving("db"), "1:v1");
+    run(&mut fleet, leave()).unwrap();
 }
 
 #[test]

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use http::StatusCode;
 use scheduler::control_plane::{CommandError, check_copy};
-use scheduler::reconcile::{disruption, place, slot, volume_copies};
+use scheduler::reconcile::{data, disruption, place, slot, volume_copies};
 use scheduler::state::State;
 use tokio::time::Instant;
 use wharfie_api_types::x::volume::MoveRequest;
@@ -175,6 +175,13 @@ fn check(state: &State, request: &MoveRequest, node: &NodeId) -> Result<(), Engi
         overwrite,
     } = request;
     for name in volumes {
+        if data::means_anonymous_volumes(state, name) {
+            return Err(EngineError::Hinted {
+                status: StatusCode::CONFLICT,
+                message: format!("{name} is not a named volume"),
+                hint: Some(data::ANONYMOUS_VOLUMES_HINT.to_owned()),
+            });
+        }
         let Some(volume) = state.volumes.get(name) else {
             return Err(EngineError::NoSuchVolume(name.clone()));
         };
@@ -227,9 +234,7 @@ fn check(state: &State, request: &MoveRequest, node: &NodeId) -> Result<(), Engi
             Data::HostPath { path, .. } => format!(
                 "Run `wharfie down`, copy the files to the node, and run `wharfie volume adopt {path} {wanted}` first."
             ),
-            Data::AnonymousVolumes { .. } => {
-                "Anonymous volumes cannot be moved. Put their data in a named volume, and discard them with `up --force-recreate --renew-anon-volumes`.".to_owned()
-            }
+            Data::AnonymousVolumes { .. } => data::ANONYMOUS_VOLUMES_HINT.to_owned(),
         };
         return Err(EngineError::Hinted {
             status: StatusCode::CONFLICT,
