@@ -6,8 +6,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use wharfie_model::backup::BackupStatus;
-use wharfie_model::copies::CopyKind;
-use wharfie_model::data::{Data, Location};
+use wharfie_model::copies::{CopyKind, Location};
+use wharfie_model::data::Data;
 use wharfie_model::id::NodeId;
 use wharfie_model::node::NodeStatus;
 use wharfie_model::task::Task;

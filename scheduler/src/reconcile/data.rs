@@ -35,7 +35,8 @@ use std::sync::Arc;
 
 use wharfie_model::container::ContainerSpec;
 use wharfie_model::content_template::is_template;
-use wharfie_model::data::{Data, Location};
+use wharfie_model::copies::Location;
+use wharfie_model::data::Data;
 use wharfie_model::id::NodeId;
 use wharfie_model::node::{Availability, Node};
 use wharfie_model::service::{Service, ServiceSpec};

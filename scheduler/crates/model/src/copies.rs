@@ -15,7 +15,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::data::Location;
 use super::id::NodeId;
 use super::time::Timestamp;
 
@@ -78,6 +77,19 @@ pub struct Copies {
     vacancy: Option<Vacancy>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     is_global_only: bool,
+}
+
+/// Where the containers that use a piece of data can run: see [`Copies::location`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Location {
+    /// Containers write to the data on this node.
+    Node(NodeId),
+    /// These nodes had files at the path during the last deployment, and no container has written
+    /// to them.
+    AnyOf(BTreeSet<NodeId>),
+    /// The data was on the node with this name. Its containers wait until a user recovers or
+    /// discards it.
+    Lost(String),
 }
 
 /// What limits the node of the next primary copy.

@@ -4,13 +4,12 @@
 //! volume is on its container's node. [`DataRecord`]s cover the rest: bind-mounted host paths, and
 //! anonymous volumes that were lost, or found without their container.
 
-use std::collections::BTreeSet;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
 use super::copies::Copies;
-use super::id::{NodeId, ServiceId};
+use super::id::ServiceId;
 
 /// Files that a container expects to find again.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -38,19 +37,6 @@ pub enum Data {
 pub struct DataRecord {
     pub data: Data,
     pub copies: Copies,
-}
-
-/// Where the containers that use a piece of data can run: see [`Copies::location`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Location {
-    /// Containers write to the data on this node.
-    Node(NodeId),
-    /// These nodes had files at the path during the last deployment, and no container has written
-    /// to them.
-    AnyOf(BTreeSet<NodeId>),
-    /// The data was on the node with this name. Its containers wait until a user recovers or
-    /// discards it.
-    Lost(String),
 }
 
 impl Data {

@@ -14,8 +14,8 @@ use std::sync::Arc;
 
 use wharfie_model::container::{BindCopy, ContainerSpec, MountSource};
 use wharfie_model::content_template::is_template;
-use wharfie_model::copies::{Copies, CopyKind};
-use wharfie_model::data::{Data, DataRecord, Location};
+use wharfie_model::copies::{Copies, CopyKind, Location};
+use wharfie_model::data::{Data, DataRecord};
 use wharfie_model::id::NodeId;
 use wharfie_model::service::{Service, ServiceMode, ServiceSpec};
 use wharfie_model::task::{DesiredState, Task};

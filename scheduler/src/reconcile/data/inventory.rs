@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use wharfie_model::data::Location;
+use wharfie_model::copies::Location;
 use wharfie_model::id::NodeId;
 use wharfie_model::node::Node;
 use wharfie_model::node_health::AfterRestore;

@@ -10,7 +10,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use wharfie_model::data::{Data, DataRecord, Location};
+use wharfie_model::copies::Location;
+use wharfie_model::data::{Data, DataRecord};
 use wharfie_model::id::{ContainerId, NodeId};
 use wharfie_model::node::Node;
 use wharfie_model::service::Service;

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use wharfie_model::copies::Copies;
-use wharfie_model::data::{Data, DataRecord, Location};
+use wharfie_model::copies::{Copies, Location};
+use wharfie_model::data::{Data, DataRecord};
 use wharfie_model::volume::Volume;
 
 use crate::state::{Change, Draft, State};

@@ -9,8 +9,8 @@
 //! container name.
 
 use wharfie_model::container::ContainerSpec;
-use wharfie_model::copies::Copies;
-use wharfie_model::data::{Data, Location};
+use wharfie_model::copies::{Copies, Location};
+use wharfie_model::data::Data;
 use wharfie_model::id::NodeId;
 use wharfie_model::node::Node;
 use wharfie_model::service::Service;

@@ -17,8 +17,8 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use wharfie_model::content_template::is_template;
-use wharfie_model::copies::Copies;
-use wharfie_model::data::{Contents, Data, Location};
+use wharfie_model::copies::{Copies, Location};
+use wharfie_model::data::{Contents, Data};
 use wharfie_model::id::NodeId;
 use wharfie_model::service::ServiceSpec;
 use wharfie_model::stack::Stack;

@@ -21,7 +21,7 @@ use wharfie_api_types::header::REMOTE_HEADER;
 use wharfie_model::container::BindCopy;
 use wharfie_model::content::{BIND_LABEL, ContentSpec};
 use wharfie_model::content_template::is_template;
-use wharfie_model::data::Location;
+use wharfie_model::copies::Location;
 use wharfie_model::id::NodeId;
 use wharfie_model::node::NodeState;
 use wharfie_model::service::{ServiceMode, ServiceSpec};
