@@ -1,28 +1,27 @@
 //! Derives node assignments from the state.
 //!
 //! ```text
-//! changes ─► [`DirtyNodes`] ─► [`AssignmentPublisher`] ─► nodes with a new assignment
-//!                               └─► [`PublishedAssignments`] ─► the assignment, built on request
+//! state ─► parts ─► [`AssignmentPublisher`] ─► nodes with a new assignment
+//!                    └─► [`PublishedAssignments`] ─► the assignment, assembled on request
 //! ```
 //!
-//! Assignments are not stored: each one is built from the state when it is sent. A node with a
-//! thousand containers therefore costs nothing while nothing changes, and otherwise the cost is
-//! proportional to the change.
+//! The parts are kept, and assembling them reads nothing else. A part is built again when
+//! something that it has read changes, and is then compared with `==`.
 
-mod compare;
-mod dirty;
+mod builder;
 mod http;
-mod ingress;
 mod labels;
 mod names;
 mod overlay;
+mod parts;
 mod placeholders;
 mod published;
 mod publisher;
 mod rules;
 mod trial;
 
-pub use dirty::DirtyNodes;
+#[cfg(test)]
+pub(crate) use parts::AssignmentInputs;
 pub use publisher::{AssignmentPublisher, PublishedAssignments};
 
 pub use http::given_certificate;
@@ -37,178 +36,27 @@ pub(crate) use published::{ingress_networks, is_published};
 pub(crate) use rules::assigned as assigned_rules;
 pub use rules::rule_problem;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use indexmap::IndexMap;
-use wharfie_model::assignment::{
-    AssignedInterface, AssignedIpv6, AssignedNetwork, AssignedTask, Assignment, HttpIngress,
-};
+use wharfie_model::assignment::{AssignedInterface, AssignedIpv6, AssignedTask};
 use wharfie_model::cluster::Secret;
 use wharfie_model::container::{
     ContainerSpec, NamespaceMode, NetworkAttachment, NetworkMode, Sibling,
 };
-use wharfie_model::content::StoredContent;
 use wharfie_model::dependency;
 use wharfie_model::id::{ContainerId, NetworkId, NodeId};
 use wharfie_model::image::registry_of;
 use wharfie_model::join::{Join, Namespace};
 use wharfie_model::network::{Attachment, Network};
-use wharfie_model::network_options::NetworkOptions;
-use wharfie_model::node::Availability;
-use wharfie_model::node_health::Handover;
 use wharfie_model::service::{Service, ServiceSpec};
 use wharfie_model::task::{DesiredState, StopRequest, Task, TaskState};
 
-use self::ingress::SharedInputs;
 use crate::reconcile::data::{abandoned, awaited, host_paths};
 use crate::reconcile::{owners, slot};
 use crate::scope::sharing;
-use crate::state::{State, Table, is_on_node};
-
-/// The inputs of all assignments at one revision. Cheap to clone.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct AssignmentInputs {
-    state: State,
-    shared: SharedInputs,
-}
-
-impl AssignmentInputs {
-    /// Reads all data from the state.
-    #[cfg(any(test, debug_assertions))]
-    pub(crate) fn read(state: &State) -> Self {
-        let (_, shared) = ingress::ServiceParts::read(state);
-        let state = state.clone();
-        Self { state, shared }
-    }
-
-    /// Builds a node's complete assignment.
-    pub(crate) fn assignment(&self, node: &NodeId, generation: u64) -> Assignment {
-        let (state, shared) = (&self.state, &self.shared);
-        let rows = self.runs(node);
-        let attachments = rows.iter().flat_map(|task| &task.attachments);
-        let mut used: BTreeSet<&NetworkId> =
-            attachments.map(|attachment| &attachment.network).collect();
-        let (published, http) = if overlay::is_ingress_node(state, node) {
-            (self.published(node), self.http())
-        } else {
-            (Vec::new(), HttpIngress::default())
-        };
-        if overlay::is_ingress_node(state, node) {
-            // Creating the network again would take as long as the rest of waking a service.
-            let services = shared.ingress_services.values();
-            let needed = services.filter(|service| shared.spans_nodes || service.may_sleep());
-            used.extend(needed.flat_map(|service| service.networks()));
-        }
-        let live = rows.iter().filter(|row| !row.status.state.is_terminal());
-        let specs: Vec<_> = live.filter_map(|row| spec_of(state, row)).collect();
-        let logins = rows.iter().filter_map(|row| login(state, row));
-        Assignment {
-            epoch: epoch(state),
-            generation,
-            managers: shared.managers.to_vec(),
-            trusted_cas: shared.trusted_cas.to_vec(),
-            role: state.nodes.get(node).map(|row| row.role),
-            is_handed_over: is_handed_over(state, node),
-            is_drained: is_drained(state, node),
-            plugins: state.plugins.values().cloned().collect(),
-            tasks: rows.iter().filter_map(|row| self.assigned(row)).collect(),
-            networks: used
-                .iter()
-                .filter_map(|id| self.network(node, id))
-                .collect(),
-            volumes: shared.volumes.get(node).cloned().unwrap_or_default(),
-            secrets: contents(&state.secrets, &specs, |spec| spec.secret_names().collect()),
-            configs: contents(&state.configs, &specs, |spec| spec.config_names().collect()),
-            logins: logins.collect(),
-            published,
-            http,
-        }
-    }
-
-    /// Returns the latest run of each container that the node has or may have, ordered by task id.
-    fn runs(&self, node: &NodeId) -> Vec<&Arc<Task>> {
-        let mut last: IndexMap<&ContainerId, &Arc<Task>> = IndexMap::new();
-        for task in self.state.node_tasks(node).filter(|task| is_on_node(task)) {
-            last.insert(&task.container, task);
-        }
-        let mut rows: Vec<&Arc<Task>> = last.into_values().collect();
-        rows.retain(|row| self.state.service_of(row).is_some());
-        rows.sort_by(|one, other| one.id.cmp(&other.id));
-        rows
-    }
-
-    fn assigned(&self, row: &Task) -> Option<Arc<AssignedTask>> {
-        let service = self.state.service_of(row)?;
-        let spec = spec_of(&self.state, row)?;
-        Some(Arc::new(assigned(&self.state, service, spec, row)))
-    }
-
-    fn network(&self, node: &NodeId, id: &NetworkId) -> Option<AssignedNetwork> {
-        let mut network = self.outline(node, self.state.networks.get(id)?);
-        if let Some(known) = self.shared.networks.get(id) {
-            network.names = known.dns.names.clone();
-            network.fallback_names = known.dns.fallback_names.clone();
-            network.virtual_addresses = known.dns.virtual_addresses.clone();
-        }
-        Some(network)
-    }
-
-    /// Returns a network as seen from a node, without DNS records and virtual IPs, which are the
-    /// same on all nodes.
-    fn outline(&self, node: &NodeId, network: &Network) -> AssignedNetwork {
-        let (options, _) = NetworkOptions::parse(&network.spec.driver_opts);
-        let known = self.shared.networks.get(&network.id);
-        let endpoints = known.map_or(&[][..], |network| &network.endpoints);
-        let targets = known.and_then(|network| network.ingress_targets.get(node));
-        let targets = targets.map_or(&[][..], Vec::as_slice);
-        let overlay = overlay::overlay(&self.state, node, network, endpoints, targets);
-        AssignedNetwork {
-            id: network.id.clone(),
-            name: network.spec.name.clone(),
-            subnet: network.subnet,
-            gateway: network.gateway,
-            ipv6: network.ipv6,
-            internal: network.spec.internal,
-            parent: network.spec.parent().ok().flatten(),
-            mtu: options.mtu,
-            bridge_name: options.bridge_name,
-            inter_container: options.inter_container,
-            masquerade: options.masquerade,
-            names: BTreeMap::new(),
-            fallback_names: BTreeSet::new(),
-            virtual_addresses: Vec::new(),
-            overlay: overlay.filter(|_| self.shared.spans_nodes),
-        }
-    }
-
-    /// Returns the HTTP ingress for the domains of all services.
-    fn http(&self) -> HttpIngress {
-        let services = self.shared.ingress_services.values();
-        http::ingress(
-            &self.state,
-            services.map(|service| &**service),
-            &self.shared.certificates,
-        )
-    }
-
-    /// Returns the ports that a node publishes for services.
-    fn published(&self, node: &NodeId) -> Vec<wharfie_model::assignment::IngressPort> {
-        let services = self.shared.ingress_services.values();
-        published::ports(services.map(|service| &**service), node)
-    }
-}
-
-fn is_handed_over(state: &State, node: &NodeId) -> bool {
-    let row = state.nodes.get(node);
-    row.is_some_and(|row| row.health.handover == Some(Handover::Complete))
-}
-
-fn is_drained(state: &State, node: &NodeId) -> bool {
-    let row = state.nodes.get(node);
-    row.is_some_and(|row| row.availability == Availability::Drain)
-}
+use crate::state::State;
 
 pub(crate) fn epoch(state: &State) -> u64 {
     state.cluster.as_ref().map_or(0, |cluster| cluster.epoch)
@@ -218,20 +66,6 @@ pub(crate) fn epoch(state: &State) -> u64 {
 pub fn spec_of<'a>(state: &'a State, task: &Task) -> Option<&'a Arc<ServiceSpec>> {
     let service = state.service_of(task)?;
     Some(service.versions.get(&task.version).unwrap_or(&service.spec))
-}
-
-/// Returns the name of the service whose network namespace this one joins.
-fn network_owner(service: &Service) -> Option<&str> {
-    match &service.spec.container.network {
-        NetworkMode::Service(name) => Some(name),
-        _ => None,
-    }
-}
-
-/// Returns whether another service joins this one's network namespace.
-fn has_network_sidecars(state: &State, service: &Service) -> bool {
-    let mut others = (service.stack.iter()).flat_map(|stack| state.stack_services(stack));
-    others.any(|other| network_owner(other) == Some(&service.spec.name))
 }
 
 /// An update may have finished while an old container [still drains](Task::is_draining_idle). If the user
@@ -269,7 +103,7 @@ fn assigned(state: &State, service: &Service, spec: &ServiceSpec, task: &Task) -
         joins,
         existing_paths: host_paths::existing(state, service, spec, task),
         adopts_volumes: abandoned::is_adopting(state, task),
-        has_network_sidecars: has_network_sidecars(state, service),
+        has_network_sidecars: state.has_network_sidecars(service),
         had_anonymous_volumes: awaited::had_anonymous_volumes(state, task),
         is_held: awaited::is_held(state, task),
         refusal,
@@ -454,20 +288,8 @@ fn container_joined(state: &State, name: &str) -> Option<ContainerId> {
     slot::joined(state, name).map(|task| task.container.clone())
 }
 
-/// Returns only the contents that the specs need.
-fn contents(
-    table: &Table<String, StoredContent>,
-    specs: &[&Arc<ServiceSpec>],
-    names: impl Fn(&ContainerSpec) -> Vec<&String>,
-) -> BTreeMap<String, Vec<u8>> {
-    let needed = specs.iter().flat_map(|spec| names(&spec.container));
-    (BTreeSet::from_iter(needed).into_iter())
-        .filter_map(|name| Some((name.clone(), table.get(name)?.spec.content.clone()?)))
-        .collect()
-}
-
 /// Returns the registry credentials for a container whose image may still have to be pulled.
-fn login(state: &State, task: &Task) -> Option<(ContainerId, Secret)> {
+fn login(state: &State, task: &Task) -> Option<Secret> {
     let is_unprepared =
         task.status.state < TaskState::Ready && task.desired <= DesiredState::Running;
     if !is_unprepared {
@@ -476,7 +298,7 @@ fn login(state: &State, task: &Task) -> Option<(ContainerId, Secret)> {
     let stack = state.service_of(task)?.stack.as_ref()?;
     let logins = &state.stacks.get(stack)?.logins;
     let registry = registry_of(&spec_of(state, task)?.container.image);
-    Some((task.container.clone(), logins.get(registry)?.clone()))
+    logins.get(registry).cloned()
 }
 
 #[cfg(test)]

@@ -69,7 +69,7 @@ use wharfie_model::task_report::Report;
 use wharfie_model::time::Timestamp;
 use wharfie_model::ui_access::UiToken;
 
-use crate::assignment::{AssignmentPublisher, DirtyNodes, PublishedAssignments, epoch};
+use crate::assignment::{AssignmentPublisher, PublishedAssignments, epoch};
 use crate::raft;
 use crate::raft::{
     Entry, EntryKind, Event, Keep, Message, PersistedState, Raft, RaftError, SnapshotDelivery,
@@ -219,8 +219,6 @@ pub struct ControlPlane {
     publisher: AssignmentPublisher,
     balancers: Balancers,
     load: Arc<LoadHistory>,
-    /// Changes since the last update of the assignments.
-    dirty: DirtyNodes,
     group_state: GroupState,
     liveness: Liveness,
     lease_timers: LeaseTimers,
@@ -247,7 +245,6 @@ struct InFlightBatch {
     requests: Vec<(RequestId, Reply)>,
     /// The state after the batch: the leader need not apply its own batch again.
     outcome: State,
-    dirty: DirtyNodes,
 }
 
 /// The result of one decision.
@@ -308,7 +305,6 @@ impl ControlPlane {
             publisher: AssignmentPublisher::default(),
             balancers: Balancers::default(),
             load: Arc::default(),
-            dirty: DirtyNodes::default(),
             group_state: GroupState::default(),
             liveness: Liveness::default(),
             lease_timers: LeaseTimers::default(),
@@ -595,7 +591,6 @@ impl ControlPlane {
     }
 
     fn propose(&mut self, batch: Batch, outcome: State, outputs: &mut Vec<Output>) {
-        let dirty = DirtyNodes::by(&batch.changes, &self.state, &outcome);
         let proposed = serde_json::to_vec(&batch)
             .map_err(|error| error.to_string())
             .and_then(|bytes| self.raft.propose(bytes).map_err(|error| error.to_string()));
@@ -615,7 +610,6 @@ impl ControlPlane {
             since: self.liveness.ticks(),
             requests: batch.answers,
             outcome,
-            dirty,
         });
         let events = self.raft.drain();
         self.handle_events(events, outputs);
@@ -649,7 +643,6 @@ impl ControlPlane {
             return;
         };
         self.state = state.indexed();
-        self.dirty = DirtyNodes::all();
         self.applied = Applied {
             index: meta.index,
             term: meta.term,
@@ -669,7 +662,6 @@ impl ControlPlane {
         self.applied.bytes += entry.data.len();
         let in_flight = self.in_flight.take_if(|batch| batch.index <= entry.index);
         let Some(in_flight) = in_flight else {
-            self.dirty = DirtyNodes::all();
             self.read_batch(entry);
             return;
         };
@@ -677,10 +669,8 @@ impl ControlPlane {
             && in_flight.term == entry.term
             && in_flight.outcome.version == self.state.version + 1;
         if is_own {
-            self.dirty.extend(in_flight.dirty);
             self.commit_own(entry, in_flight.outcome);
         } else {
-            self.dirty = DirtyNodes::all();
             self.read_batch(entry);
         }
         for (id, reply) in in_flight.requests {
@@ -725,8 +715,7 @@ impl ControlPlane {
             // The next decision removes the stack.
             return;
         }
-        let dirty = std::mem::take(&mut self.dirty);
-        let news = self.publisher.pending_updates(&self.state, dirty);
+        let news = self.publisher.publish(&self.state);
         self.balancers.publish(news.iter(), self.state.version);
         outputs.extend(news.into_iter().map(|node| Output::Assign { node }));
     }

@@ -12,6 +12,7 @@
 pub mod change;
 pub mod draft;
 pub mod load;
+pub(crate) mod reads;
 pub(crate) mod resource_usage;
 pub mod shared_map;
 
@@ -20,6 +21,7 @@ mod index;
 pub mod testing;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::hash::Hash;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -294,9 +296,13 @@ impl State {
 
     /// Returns the network with this final name.
     pub fn network_named(&self, name: &str) -> Option<&Arc<Network>> {
-        self.networks
-            .values()
-            .find(|network| network.spec.name == name)
+        self.networks.get(self.index.network_named(name)?)
+    }
+
+    /// Returns whether another service joins this one's network namespace.
+    pub(crate) fn has_network_sidecars(&self, service: &Service) -> bool {
+        let stack = service.stack.as_deref();
+        stack.is_some_and(|stack| self.index.has_network_sidecars(stack, &service.spec.name))
     }
 
     /// Returns the last task of each of a service's slots. A slot whose containers are all being
@@ -311,6 +317,9 @@ impl State {
         self.index = Index::default();
         for node in self.nodes.values() {
             self.index.set_node(&node.id, Some(node));
+        }
+        for network in self.networks.values() {
+            self.index.set_network(None, Some(network));
         }
         let services = std::mem::take(&mut self.services);
         for service in services.values() {
@@ -388,9 +397,13 @@ impl State {
             Change::RemoveSource(name) => drop(self.sources.remove(name)),
             Change::SetService(row) => self.set_service(row),
             Change::RemoveService(id) => self.remove_service(id),
-            Change::SetNetwork(row) => set(&mut self.networks, row.id.clone(), row),
+            Change::SetNetwork(row) => {
+                let before = self.networks.insert(row.id.clone(), row.clone());
+                self.index.set_network(before.as_deref(), Some(row));
+            }
             Change::RemoveNetwork(id) => {
-                self.networks.remove(id);
+                let before = self.networks.remove(id);
+                self.index.set_network(before.as_deref(), None);
                 Arc::make_mut(&mut self.address_cursors).remove(id);
             }
             Change::SetAddressCursor(id, address) => {
@@ -546,7 +559,7 @@ pub(crate) fn is_on_node(task: &Task) -> bool {
     task.node.is_some() && task.status.state >= TaskState::Assigned
 }
 
-fn set<K: Ord + Clone, V>(table: &mut Table<K, V>, key: K, row: &Arc<V>) {
+fn set<K: Ord + Hash + Clone, V>(table: &mut Table<K, V>, key: K, row: &Arc<V>) {
     table.insert(key, row.clone());
 }
 

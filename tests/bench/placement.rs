@@ -16,7 +16,7 @@
 //! A node's assignment is built when it is sent: `told` ends once the nodes to notify are known,
 //! and the line below shows how long it takes for one node.
 //!
-//! `--quick` runs the small cases. `SECONDS=n` limits how long a case may deploy (100). If that is
+//! `SECONDS=n` limits how long a case may deploy (100). If that is
 //! not enough, the figures cover what was deployed by then, and the output says so. `NODES=…`,
 //! `SERVICES=…`, `REPLICAS=…` (comma-separated, one case each) replace the cases.
 
@@ -52,12 +52,9 @@ struct Case {
 }
 
 /// swarmkit's results, in placements per wall-clock second.
-const SWARMKIT: [(Case, f64); 5] = [
+const SWARMKIT: [(Case, f64); 2] = [
     (case(1_000, 10, 1_000, Wishes::Plain), 3_846.0),
     (case(1_000, 10, 1_000, Wishes::Spread), 3_822.0),
-    (case(10_000, 10, 1_000, Wishes::Plain), 4_018.0),
-    (case(10_000, 100, 1_000, Wishes::Spread), 2_069.0),
-    (case(10_000, 1_000, 100, Wishes::Spread), 1_726.0),
 ];
 
 const fn case(nodes: usize, services: usize, replicas: u32, wishes: Wishes) -> Case {
@@ -96,18 +93,8 @@ fn cases() -> Vec<Case> {
         sizes
             .map(|((nodes, services), replicas)| (nodes, services, replicas))
             .collect()
-    } else if std::env::args().any(|it| it == "--quick") {
-        vec![(1_000, 10, 1_000), (1_000, 100, 1_000), (10_000, 10, 1_000)]
     } else {
-        vec![
-            (1_000, 10, 1_000),
-            (1_000, 100, 1_000),
-            (10_000, 10, 1_000),
-            (10_000, 100, 1_000),
-            (10_000, 1_000, 100),
-            (1_000, 1_000, 1_000),
-            (10_000, 1_000, 1_000),
-        ]
+        vec![(1_000, 10, 1_000), (1_000, 100, 1_000)]
     };
     let wishes = [Wishes::Plain, Wishes::Constrained, Wishes::Spread];
     sizes

@@ -2,11 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
 
 use wharfie_model::assignment::{AssignedCertificate, AssignedRoute, HttpIngress, HttpsPolicy};
 use wharfie_model::cluster::Secret;
-use wharfie_model::http_route::{ChallengeKind, HostCertificate, HttpRoute, RouteTls};
+use wharfie_model::http_route::{ChallengeKind, HttpRoute, RouteTls};
 use wharfie_model::node::Node;
 use wharfie_model::service::Service;
 
@@ -16,7 +15,6 @@ use crate::state::State;
 pub(super) fn ingress<'a>(
     state: &State,
     services: impl Iterator<Item = &'a IngressService>,
-    issued: &[Arc<HostCertificate>],
 ) -> HttpIngress {
     let mut http = HttpIngress::default();
     let mut issued_hosts: BTreeSet<&String> = BTreeSet::new();
@@ -41,10 +39,10 @@ pub(super) fn ingress<'a>(
         http.node_addresses = nodes.flat_map(|node| addresses_of(node)).collect();
     }
     // A certificate that no route uses is not renewed; it is only kept for a later deployment.
-    for certificate in issued {
-        if !issued_hosts.contains(&certificate.host) {
-            continue;
-        }
+    for certificate in issued_hosts
+        .into_iter()
+        .filter_map(|host| state.certificates.get(host))
+    {
         let is_given = (http.certificates.iter()).any(|given| given.host == certificate.host);
         if !certificate.chain.is_empty() && !is_given {
             http.certificates.push(AssignedCertificate {
@@ -68,7 +66,7 @@ pub(super) fn ingress<'a>(
 }
 
 /// Returns the addresses from which a node's containers reach other machines.
-pub(super) fn addresses_of(node: &Node) -> impl Iterator<Item = IpAddr> {
+fn addresses_of(node: &Node) -> impl Iterator<Item = IpAddr> {
     let advertised = node.address.map(|address| address.ip());
     (node.description.host_addresses.iter().copied()).chain(advertised)
 }

@@ -1,7 +1,7 @@
 //! The overlay networks of a node: endpoints and containers on other nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 
 use wharfie_model::assignment::{
@@ -9,7 +9,8 @@ use wharfie_model::assignment::{
 };
 use wharfie_model::container::Protocol;
 use wharfie_model::id::{NetworkId, NodeId, ServiceId};
-use wharfie_model::network::{Network, mac_of};
+use wharfie_model::network::{Network, NetworkDriver, mac_of};
+use wharfie_model::node::Node;
 use wharfie_model::service::Service;
 use wharfie_model::task::{Task, TaskState};
 
@@ -102,7 +103,7 @@ pub(crate) fn is_ingress_node(state: &State, node: &NodeId) -> bool {
 }
 
 /// Returns the ingress nodes' own endpoints on a network.
-pub(super) fn node_endpoints<'a>(
+fn node_endpoints<'a>(
     state: &'a State,
     network: &'a Network,
 ) -> impl Iterator<Item = EndpointOnNode> + 'a {
@@ -124,63 +125,111 @@ fn endpoint(state: &State, address: IpAddr, mac: String, node: &NodeId) -> Optio
     Some((endpoint, node.clone()))
 }
 
-/// Returns a network's tunnels as seen from one node.
-pub(super) fn overlay(
-    state: &State,
-    node: &NodeId,
-    network: &Network,
-    endpoints: &[EndpointOnNode],
-    ingress_targets: &[IngressTarget],
-) -> Option<AssignedOverlay> {
-    if network.vni == 0 {
-        return None;
+/// A node's own end of its tunnels.
+#[derive(Debug, PartialEq)]
+pub(super) struct TunnelEnd {
+    address: IpAddr,
+    wireguard_key: String,
+}
+
+impl TunnelEnd {
+    pub(super) fn of(node: &Node) -> Option<Self> {
+        Some(Self {
+            address: node.address?.ip(),
+            wireguard_key: node.description.wireguard_key.clone(),
+        })
     }
-    let local = tunnel_address(state, node)?;
-    let mut remote: Vec<_> = endpoints
-        .iter()
-        .filter(|(_, holder)| holder != node)
-        .map(|(endpoint, _)| endpoint.clone())
-        .collect();
-    remote.dedup();
-    let others = network
-        .node_addresses
-        .iter()
-        .filter(|(other, _)| *other != node);
-    let ingress_addresses = others.map(|(other, address)| IngressAddress {
-        address: *address,
-        ipv6: network.node_addresses_ipv6.get(other).copied(),
-    });
-    Some(AssignedOverlay {
-        driver: network.spec.driver,
-        vni: network.vni,
-        local,
-        address: network.node_addresses.get(node).copied(),
-        ipv6: network.node_addresses_ipv6.get(node).copied(),
-        remote,
-        ingress_addresses: ingress_addresses.collect(),
-        ingress_targets: ingress_targets.to_vec(),
-        encryption: is_encrypted(state, network).then(|| wireguard_keys(state, node, endpoints)),
-    })
+}
+
+/// The tunnels of a network between all nodes.
+#[derive(Debug, PartialEq)]
+pub(super) struct Overlay {
+    driver: NetworkDriver,
+    vni: u32,
+    node_addresses: BTreeMap<NodeId, IpAddr>,
+    node_addresses_ipv6: BTreeMap<NodeId, Ipv6Addr>,
+    endpoints: Vec<EndpointOnNode>,
+    ingress_targets: TargetsByNode,
+    /// The keys of the nodes with endpoints, if the network is encrypted.
+    wireguard_keys: Option<BTreeMap<NodeId, String>>,
+}
+
+impl Overlay {
+    /// Merges the endpoints and ingress targets of the services on a network.
+    pub(super) fn of<'a>(
+        state: &State,
+        network: &Network,
+        of_services: impl Iterator<Item = &'a EndpointOnNode>,
+        targets: impl Iterator<Item = &'a TargetsByNode>,
+    ) -> Option<Self> {
+        if network.vni == 0 || !spans_nodes(state) {
+            return None;
+        }
+        let mut endpoints = Vec::from_iter(of_services.cloned());
+        endpoints.extend(node_endpoints(state, network));
+        endpoints.sort();
+        endpoints.dedup();
+        let mut ingress_targets = TargetsByNode::new();
+        for (node, targets) in targets.flatten() {
+            ingress_targets
+                .entry(node.clone())
+                .or_default()
+                .extend(targets);
+        }
+        let key = |(_, node): &EndpointOnNode| {
+            let key = &state.nodes.get(node)?.description.wireguard_key;
+            (!key.is_empty()).then(|| (node.clone(), key.clone()))
+        };
+        let wireguard_keys =
+            is_encrypted(state, network).then(|| endpoints.iter().filter_map(key).collect());
+        Some(Self {
+            driver: network.spec.driver,
+            vni: network.vni,
+            node_addresses: network.node_addresses.clone(),
+            node_addresses_ipv6: network.node_addresses_ipv6.clone(),
+            endpoints,
+            ingress_targets,
+            wireguard_keys,
+        })
+    }
+
+    pub(super) fn seen_from(&self, node: &NodeId, end: &TunnelEnd) -> AssignedOverlay {
+        let elsewhere = || self.endpoints.iter().filter(|(_, holder)| holder != node);
+        let mut remote = Vec::from_iter(elsewhere().map(|(endpoint, _)| endpoint.clone()));
+        remote.dedup();
+        let others = self
+            .node_addresses
+            .iter()
+            .filter(|(other, _)| *other != node);
+        let ingress_addresses = others.map(|(other, address)| IngressAddress {
+            address: *address,
+            ipv6: self.node_addresses_ipv6.get(other).copied(),
+        });
+        AssignedOverlay {
+            driver: self.driver,
+            vni: self.vni,
+            local: end.address,
+            address: self.node_addresses.get(node).copied(),
+            ipv6: self.node_addresses_ipv6.get(node).copied(),
+            remote,
+            ingress_addresses: ingress_addresses.collect(),
+            ingress_targets: self.ingress_targets.get(node).cloned().unwrap_or_default(),
+            encryption: self.wireguard_keys.as_ref().map(|keys| WireGuardKeys {
+                own: end.wireguard_key.clone(),
+                peers: elsewhere()
+                    .filter_map(|(endpoint, holder)| {
+                        Some((endpoint.node, keys.get(holder)?.clone()))
+                    })
+                    .collect(),
+            }),
+        }
+    }
 }
 
 /// Returns whether the network's options or the cluster's settings enable encryption.
-pub(super) fn is_encrypted(state: &State, network: &Network) -> bool {
+fn is_encrypted(state: &State, network: &Network) -> bool {
     let cluster = state.cluster.as_ref();
     network.spec.is_encrypted() || cluster.is_some_and(|cluster| cluster.settings.encrypts_networks)
-}
-
-fn wireguard_keys(state: &State, node: &NodeId, endpoints: &[EndpointOnNode]) -> WireGuardKeys {
-    let key = |node: &NodeId| {
-        let key = &state.nodes.get(node)?.description.wireguard_key;
-        (!key.is_empty()).then(|| key.clone())
-    };
-    let remote = endpoints.iter().filter(|(_, holder)| holder != node);
-    WireGuardKeys {
-        own: key(node).unwrap_or_default(),
-        peers: remote
-            .filter_map(|(endpoint, holder)| Some((endpoint.node, key(holder)?)))
-            .collect(),
-    }
 }
 
 pub(super) fn preserves_client_ip(state: &State, node: &NodeId) -> bool {

@@ -156,13 +156,6 @@ pub(crate) fn is_published(service: &Service) -> bool {
         })
 }
 
-/// Returns whether an old container may have a port or domain that the current version lacks.
-/// Whether that port or domain is published depends on all other services.
-pub(super) fn depends_on_others(state: &State, service: &Service) -> bool {
-    let mut tasks = state.service_tasks(&service.id);
-    is_published(service) && tasks.any(|task| task.version != service.version && is_running(task))
-}
-
 impl IngressService {
     /// Returns `None` if the service has no ingress ports or domains, or no network on which to
     /// reach its containers.
@@ -227,7 +220,7 @@ impl IngressService {
     }
 
     /// Returns the ports on one node. The flag is [`ServedPort::is_former`].
-    pub(super) fn ports(&self, node: &NodeId) -> Vec<(bool, IngressPort)> {
+    fn ports(&self, node: &NodeId) -> Vec<(bool, IngressPort)> {
         let on_node = |served: &ServedPort| {
             let has_local = served.backends.iter().any(|(_, holder)| holder == node);
             let (mut backends, mut other_backends) = (Vec::new(), Vec::new());

@@ -1,20 +1,23 @@
-//! Publishes node assignments, and finds the assignments that a state change affects.
+//! Publishes node assignments, and finds those that a new state changes.
+//!
+//! It remembers [what each part has read](crate::state::reads), so a change costs in proportion to
+//! the parts that depend on it. Debug builds compare the result with building everything.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use wharfie_model::assignment::Assignment;
-use wharfie_model::id::{NodeId, ServiceId};
+use wharfie_model::id::NodeId;
 
-use super::compare::Comparison;
-use super::{AssignmentInputs, DirtyNodes, epoch};
-use crate::assignment::ingress::{self, ChangedInputs, ServiceParts};
+use super::builder::{PartBuilder, Round, Subject};
+use super::parts::AssignmentInputs;
+use crate::state::reads::Input;
 use crate::state::{SharedMap, State};
 
-/// The current assignments of all nodes, built on demand. Cheap to clone.
+/// The current assignments of all nodes, assembled on demand. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct PublishedAssignments {
-    source: AssignmentInputs,
+    inputs: AssignmentInputs,
     /// For each node, the state version in which its assignment last changed.
     generations: SharedMap<NodeId, u64>,
 }
@@ -23,124 +26,124 @@ impl PublishedAssignments {
     /// Returns the epoch and generation of a node's assignment; see [`Assignment::number`].
     pub fn number(&self, node: &NodeId) -> Option<(u64, u64)> {
         let generation = self.generations.get(node)?;
-        Some((epoch(&self.source.state), *generation))
+        Some((self.inputs.cluster.epoch, *generation))
     }
 
-    /// Builds the assignment of a node.
+    /// Assembles the assignment of a node.
     pub fn assignment(&self, node: &NodeId) -> Option<Arc<Assignment>> {
         let generation = self.generations.get(node)?;
-        Some(Arc::new(self.source.assignment(node, *generation)))
+        Some(Arc::new(self.inputs.assignment(node, *generation)))
     }
 }
 
 /// Keeps the published revision of the state, to compare it with the next one.
 #[derive(Debug, Default)]
 pub struct AssignmentPublisher {
-    has_published: bool,
-    published_assignments: PublishedAssignments,
-    parts: ServiceParts,
+    state: State,
+    published: PublishedAssignments,
+    builder: PartBuilder,
+    dependencies: Dependencies,
+}
+
+/// What the parts of each subject have read, in both directions.
+#[derive(Debug, Default)]
+struct Dependencies {
+    inputs: BTreeMap<Subject, Vec<Input>>,
+    readers: BTreeSet<(Input, Subject)>,
 }
 
 impl AssignmentPublisher {
     pub fn assignments(&self) -> &PublishedAssignments {
-        &self.published_assignments
+        &self.published
     }
 
-    /// Publishes a new state. Returns the nodes with a new assignment. `dirty` covers all changes since the
-    /// last call.
-    pub(crate) fn pending_updates(&mut self, state: &State, dirty: DirtyNodes) -> BTreeSet<NodeId> {
-        let before = self.published_assignments.source.clone();
-        let known = self.published_assignments.generations.clone();
-        let mut updated = if self.has_published && !dirty.all {
-            let updated = self.compare(state, &before, dirty);
-            #[cfg(debug_assertions)]
-            assert_none_missed(state, &before, &updated);
-            updated
-        } else {
-            self.has_published = true;
-            self.published_assignments.generations = SharedMap::new();
-            self.read(state);
-            state.nodes.keys().cloned().collect()
-        };
-        for node in &updated {
-            let generations = &mut self.published_assignments.generations;
-            generations.insert(node.clone(), state.version);
+    /// Publishes a state. Returns the nodes with a new assignment.
+    pub(crate) fn publish(&mut self, state: &State) -> BTreeSet<NodeId> {
+        let (round, _) = self.rebuild(state);
+        let (updated, removed): (BTreeSet<_>, BTreeSet<_>) = self
+            .builder
+            .recipients(state, round)
+            .into_iter()
+            .partition(|node| state.nodes.contains_key(node));
+        #[cfg(debug_assertions)]
+        self.assert_none_missed(state, &updated);
+        for node in &removed {
+            self.published.generations.remove(node);
         }
-        // An entry that only changes raft membership leaves the version unchanged. A node would not
-        // acknowledge the same number twice.
-        updated.retain(|node| known.get(node) != Some(&state.version));
+        for node in &updated {
+            self.published
+                .generations
+                .insert(node.clone(), state.version);
+        }
+        self.published.inputs = self.builder.inputs.clone();
         updated
     }
 
-    fn compare(
-        &mut self,
-        state: &State,
-        before: &AssignmentInputs,
-        dirty: DirtyNodes,
-    ) -> BTreeSet<NodeId> {
-        let changed = if dirty.common {
-            self.read(state);
-            let generations = &mut self.published_assignments.generations;
-            let is_removed = |id: &&NodeId| !state.nodes.contains_key(*id);
-            for removed in before.state.nodes.keys().filter(is_removed) {
-                generations.remove(removed);
-            }
-            ChangedInputs {
-                networks: state.networks.keys().cloned().collect(),
-                ingress_services: state.services.keys().cloned().collect(),
-            }
-        } else {
-            self.update(state, &dirty)
-        };
-        let mut comparison = Comparison::new(before, &self.published_assignments.source);
-        if dirty.common {
-            comparison.common();
+    /// Builds the parts that have read something that has changed. Also returns their subjects.
+    pub(super) fn rebuild(&mut self, state: &State) -> (Round, Vec<Subject>) {
+        let (watched, differences) = state.watch(&self.state);
+        let mut round = Round::of(Subject::of_changed_rows(state, &self.state));
+        if differences.affects_everybody || self.dependencies.inputs.is_empty() {
+            round.due.extend(Subject::all(state));
         }
-        comparison.nodes(&dirty.nodes);
-        comparison.node_addresses(&dirty.nodes);
-        comparison.tasks(&dirty.tasks);
-        comparison.services(dirty.rows.union(self.parts.joining()));
-        comparison.ingress_services(&changed.ingress_services);
-        comparison.networks(&self.parts, &changed.networks);
-        comparison.into_changed()
+        for input in differences.inputs {
+            round
+                .due
+                .extend(self.dependencies.readers_of(input).cloned());
+        }
+        let mut built = Vec::new();
+        while let Some(subject) = round.due.pop_first() {
+            let inputs = watched.inputs_of(|state| self.builder.build(state, &subject, &mut round));
+            self.dependencies
+                .set(&subject, subject.exists(state).then_some(inputs));
+            built.push(subject);
+        }
+        self.state = state.clone();
+        (round, built)
     }
 
-    fn read(&mut self, state: &State) {
-        let (parts, shared) = ServiceParts::read(state);
-        self.parts = parts;
-        self.published_assignments.source = AssignmentInputs {
-            state: state.clone(),
-            shared,
-        };
-    }
-
-    /// Re-reads the dirty parts of the state.
-    fn update(&mut self, state: &State, dirty: &DirtyNodes) -> ChangedInputs {
-        let source = &mut self.published_assignments.source;
-        source.state = state.clone();
-        if dirty.volumes {
-            source.shared.volumes = Arc::new(ingress::volumes(state));
+    /// Asserts that building everything gives the same parts, and changes no other assignment.
+    #[cfg(debug_assertions)]
+    fn assert_none_missed(&self, state: &State, updated: &BTreeSet<NodeId>) {
+        let (before, kept, after) = (
+            &self.published.inputs,
+            &self.builder.inputs,
+            AssignmentInputs::read(state),
+        );
+        assert!(
+            *kept == after,
+            "a part is outdated: {kept:?} instead of {after:?}"
+        );
+        for node in state.nodes.keys().filter(|id| !updated.contains(*id)) {
+            let (old, new) = (before.assignment(node, 0), after.assignment(node, 0));
+            assert!(old == new, "{node} was missed: {new:?} after {old:?}");
         }
-        let mut services: BTreeSet<ServiceId> = &dirty.services | &dirty.rows;
-        // The ingress network of a service may change with any of its networks.
-        for network in &dirty.networks {
-            services.extend(self.parts.on(network).cloned());
-            let ingress_services = source.shared.ingress_services.iter();
-            let on_network =
-                ingress_services.filter(|(_, service)| service.networks().contains(network));
-            services.extend(on_network.map(|(id, _)| id.clone()));
-        }
-        let shared = &mut source.shared;
-        self.parts.update(shared, state, &services, &dirty.networks)
     }
 }
 
-/// Asserts that the assignments of all other nodes are unchanged.
-#[cfg(debug_assertions)]
-fn assert_none_missed(state: &State, before: &AssignmentInputs, updated: &BTreeSet<NodeId>) {
-    let after = AssignmentInputs::read(state);
-    for node in state.nodes.keys().filter(|id| !updated.contains(*id)) {
-        let (old, new) = (before.assignment(node, 0), after.assignment(node, 0));
-        assert!(old == new, "{node} was missed: {new:?} after {old:?}");
+impl Dependencies {
+    fn readers_of(&self, input: Input) -> impl Iterator<Item = &Subject> {
+        // `Cluster` is the smallest subject.
+        let pairs = self.readers.range((input, Subject::Cluster)..);
+        pairs.map_while(move |(other, subject)| (*other == input).then_some(subject))
+    }
+
+    /// `inputs` is `None` for a subject that no longer exists.
+    fn set(&mut self, subject: &Subject, inputs: Option<Vec<Input>>) {
+        if self.inputs.get(subject) == inputs.as_ref() {
+            return;
+        }
+        let (old, new) = (
+            self.inputs.remove(subject).unwrap_or_default(),
+            inputs.as_deref().unwrap_or_default(),
+        );
+        for input in old.iter().filter(|input| new.binary_search(input).is_err()) {
+            self.readers.remove(&(*input, subject.clone()));
+        }
+        for input in new.iter().filter(|input| old.binary_search(input).is_err()) {
+            self.readers.insert((*input, subject.clone()));
+        }
+        self.inputs
+            .extend(inputs.map(|inputs| (subject.clone(), inputs)));
     }
 }

@@ -2,9 +2,10 @@ use wharfie_model::network::NetworkSpec;
 use wharfie_model::node::Role;
 use wharfie_model::task::{HealthStatus, TaskState, TaskStatus};
 
+use super::builder::Subject;
 use super::*;
 use crate::control_plane::Command;
-use crate::control_plane::command::DeployOptions;
+use crate::control_plane::command::{DeployOptions, Volumes};
 use crate::control_plane::tests::world::{Fate, World};
 use crate::state::{Batch, Change};
 
@@ -130,18 +131,21 @@ fn publishes_an_assignment_only_if_it_changes() {
     assert!(before.generation < world.plane.state().version);
 }
 
-/// Applies a change, and returns the nodes with a new assignment.
-fn publish(publisher: &mut AssignmentPublisher, state: &mut State, change: Change) -> String {
-    let before = state.clone();
+fn apply_all(state: &mut State, changes: Vec<Change>) {
     let batch = Batch {
         base: state.version,
         at: state.at,
-        changes: vec![change],
+        changes,
         answers: Vec::new(),
     };
     state.apply(&batch).unwrap();
-    let dirty = DirtyNodes::by(&batch.changes, &before, state);
-    let nodes = publisher.pending_updates(state, dirty).into_iter();
+}
+
+/// Applies a change, and returns the nodes with a new assignment.
+fn publish(publisher: &mut AssignmentPublisher, state: &mut State, change: Change) -> String {
+    apply_all(state, vec![change]);
+
+    let nodes = publisher.publish(state).into_iter();
     let nodes: Vec<String> = nodes.map(|node| node.to_string()).collect();
     nodes.join(" ")
 }
@@ -153,12 +157,8 @@ fn does_not_republish_a_version_that_a_node_already_has() {
     let mut world = World::new();
     world.up("web v1").unwrap();
     let (state, mut publisher) = (world.plane.state(), AssignmentPublisher::default());
-    assert_eq!(publisher.pending_updates(state, DirtyNodes::all()).len(), 1);
-    assert!(
-        publisher
-            .pending_updates(state, DirtyNodes::all())
-            .is_empty()
-    );
+    assert_eq!(publisher.publish(state).len(), 1);
+    assert!(publisher.publish(state).is_empty());
     let number = publisher.assignments().number(&NodeId::new("n1"));
     assert_eq!(
         number.map(|(_, generation)| generation),
@@ -173,12 +173,7 @@ fn updates_only_affected_nodes() {
     world.settle();
     let mut state = world.plane.state().clone();
     let mut publisher = AssignmentPublisher::default();
-    assert_eq!(
-        publisher
-            .pending_updates(&state, DirtyNodes::default())
-            .len(),
-        1
-    );
+    assert_eq!(publisher.publish(&state).len(), 1);
     let mut other = (**state.nodes.values().next().unwrap()).clone();
     other.id = NodeId::new("n2");
     let changed = publish(
@@ -186,8 +181,7 @@ fn updates_only_affected_nodes() {
         &mut state,
         Change::SetNode(other.clone().into()),
     );
-    // With a second node, the first one may no longer create missing host paths.
-    assert_eq!(changed, "n1 n2");
+    assert_eq!(changed, "n2");
     other.labels.insert("disk".to_owned(), "ssd".to_owned());
     let changed = publish(
         &mut publisher,
@@ -215,7 +209,7 @@ fn updates_the_nodes_that_depend_on_a_nodes_description() {
     world.settle();
     let mut state = world.plane.state().clone();
     let mut publisher = AssignmentPublisher::default();
-    publisher.pending_updates(&state, DirtyNodes::all());
+    publisher.publish(&state);
     let mut network = state
         .network_named("shop_default")
         .unwrap()
@@ -236,8 +230,119 @@ fn updates_the_nodes_that_depend_on_a_nodes_description() {
     second.description.preserves_client_ip ^= true;
     assert_eq!(apply(Change::SetNode(second.into())), "n1");
     // Templates can refer to a node's name.
+    let mut web = (**world.plane.state().service_named("shop", "web").unwrap()).clone();
+    let container = Arc::make_mut(&mut Arc::make_mut(&mut web.spec).container);
+    container
+        .environment
+        .insert("NODE".into(), Some("{{.Node.Hostname}}".into()));
+    web.versions.insert(web.version, web.spec.clone());
+    assert_eq!(apply(Change::SetService(web.into())), "n1");
     first.description.hostname = "renamed".to_owned();
     assert_eq!(apply(Change::SetNode(first.into())), "n1");
+}
+
+/// Returns the states in the life of a stack, each also with a second node.
+fn history() -> Vec<State> {
+    let mut world = World::new();
+    let mut states = Vec::new();
+    for file in [
+        "web v1 x2 port 80\ndb v1 volume data",
+        "web v2 x2 port 81\ndb v1 volume data\nproxy v1 port 80",
+    ] {
+        world.up(file).unwrap();
+        for _ in 0..2 {
+            states.push(world.plane.state().clone());
+            world.round();
+        }
+        world.finish_update();
+        states.push(world.plane.state().clone());
+    }
+    world.down(Volumes::Delete);
+    states.push(world.plane.state().clone());
+    let clusters = Vec::from_iter(states.iter().map(with_second_node));
+    [states, clusters].concat()
+}
+
+/// Connects a second node, and moves the last task there.
+fn with_second_node(state: &State) -> State {
+    let mut first = (**state.nodes.values().next().unwrap()).clone();
+    first.address = "10.0.0.1:2377".parse().ok();
+    let mut second = first.clone();
+    (second.id, second.address) = (NodeId::new("n2"), "10.0.0.2:2377".parse().ok());
+    let mut task = (**state.tasks.last().unwrap().1).clone();
+    task.node = Some(second.id.clone());
+    let mut network = (**state.network_named("shop_default").unwrap()).clone();
+    network.vni = 4097;
+    let changes = vec![
+        Change::SetNode(first.into()),
+        Change::SetNode(second.into()),
+        Change::SetTask(task.into()),
+        Change::SetNetwork(network.into()),
+    ];
+    let mut state = state.clone();
+    apply_all(&mut state, changes);
+    state
+}
+
+#[test]
+fn any_change_of_the_state_gives_the_same_assignments_as_building_everything() {
+    let states = history();
+    let mut publisher = AssignmentPublisher::default();
+    let mut received = BTreeMap::new();
+    for state in states
+        .iter()
+        .flat_map(|from| states.iter().flat_map(move |to| [from, to]))
+    {
+        for node in publisher.publish(state) {
+            received.insert(
+                node.clone(),
+                publisher.assignments().assignment(&node).unwrap(),
+            );
+        }
+        let everything = AssignmentInputs::read(state);
+        for node in state.nodes.keys() {
+            let known = &received[node];
+            assert_eq!(**known, everything.assignment(node, known.generation));
+        }
+    }
+}
+
+/// Returns the number of parts that are built for a change of the service `web`.
+fn parts_built_beside(others: usize, change: impl Fn(&State) -> Change) -> usize {
+    let mut world = World::new();
+    let lines = (0..others).map(|number| format!("\nother{number} v1 port {}", 81 + number));
+    world
+        .up(&format!("web v1 x2{}", String::from_iter(lines)))
+        .unwrap();
+    world.settle();
+    let (mut state, mut publisher) = (world.plane.state().clone(), AssignmentPublisher::default());
+    publisher.publish(&state);
+    let changes = vec![change(&state)];
+    apply_all(&mut state, changes);
+    let (_, built) = publisher.rebuild(&state);
+    assert!(
+        built
+            .iter()
+            .any(|subject| matches!(subject, Subject::Task(_)))
+    );
+    built.len()
+}
+
+#[test]
+fn a_change_of_one_service_builds_no_parts_of_the_others() {
+    let web = |state: &State| (**state.service_named("shop", "web").unwrap()).clone();
+    let stop = |state: &State| {
+        let task = state.service_tasks(&web(state).id).next().unwrap();
+        Change::Desire(task.id.clone(), DesiredState::Shutdown, None)
+    };
+    let revise = |state: &State| {
+        Change::SetService(Arc::new(Service {
+            revision: 99,
+            ..web(state)
+        }))
+    };
+    assert_eq!(parts_built_beside(1, stop), parts_built_beside(8, stop));
+    assert_eq!(parts_built_beside(1, revise), parts_built_beside(8, revise));
 }
 
 #[test]

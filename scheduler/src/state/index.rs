@@ -10,20 +10,26 @@
 //! | unavailable | nodes that are down, drained or shutting down, or removed although they have tasks |
 //! | containers | the tasks of a container |
 //! | names | the services of a stack by name |
+//! | networks | the networks by name |
+//! | network sidecars | the services that join the network namespace of a service |
 //!
 //! A service is settled if its row requests nothing else and each of its slots has one container
 //! that is at the current version, placed, desired to run, and neither exited nor unhealthy. As
 //! long as no node changes, all passes skip settled services, so the cost of a decision is
 //! proportional to the pending work rather than to the size of the cluster.
 
+use std::collections::BTreeSet;
+use std::hash::Hash;
 use std::sync::Arc;
 
-use wharfie_model::container::ContainerSpec;
-use wharfie_model::id::{ContainerId, NodeId, ServiceId, TaskId};
+use wharfie_model::container::{ContainerSpec, NetworkMode};
+use wharfie_model::id::{ContainerId, NetworkId, NodeId, ServiceId, TaskId};
+use wharfie_model::network::Network;
 use wharfie_model::node::{Availability, Node, NodeStatus};
 use wharfie_model::service::{Service, ServiceMode};
 use wharfie_model::task::{DesiredState, HealthStatus, Task, TaskState};
 
+use super::reads::Watcher;
 use super::{SharedMap, Table};
 use crate::state::resource_usage::{Claim, Load, holds_resources};
 
@@ -41,9 +47,15 @@ pub(super) struct Index {
     earlier_runs: SharedMap<ContainerId, Vec<TaskId>>,
     /// Service ids by stack and name, without standalone containers.
     names: SharedMap<String, SharedMap<String, ServiceId>>,
+    networks: Groups<String, NetworkId>,
+    /// By stack and name of the service that they join.
+    network_sidecars: Groups<(String, String), ServiceId>,
     /// The entry returned for unknown services.
     empty: ServiceEntry,
 }
+
+/// Sets by key. None of them is empty.
+type Groups<K, V> = SharedMap<K, BTreeSet<V>>;
 
 /// Index data of one service. It exists before the first task, and outlives the service's row while
 /// there are tasks.
@@ -65,6 +77,24 @@ pub(super) struct NodeEntry {
 }
 
 impl Index {
+    /// See [`State::watch`](super::State::watch).
+    pub(super) fn watch(&self, before: &Self, watcher: &mut Watcher) -> Self {
+        Self {
+            services: watcher.table(&before.services, &self.services),
+            unsettled: watcher.table(&before.unsettled, &self.unsettled),
+            constrained: watcher.table(&before.constrained, &self.constrained),
+            unfinished: watcher.table(&before.unfinished, &self.unfinished),
+            nodes: watcher.table(&before.nodes, &self.nodes),
+            unavailable: watcher.table(&before.unavailable, &self.unavailable),
+            containers: watcher.table(&before.containers, &self.containers),
+            earlier_runs: watcher.table(&before.earlier_runs, &self.earlier_runs),
+            names: watcher.table(&before.names, &self.names),
+            networks: watcher.table(&before.networks, &self.networks),
+            network_sidecars: watcher.table(&before.network_sidecars, &self.network_sidecars),
+            empty: ServiceEntry::default(),
+        }
+    }
+
     pub(super) fn service(&self, id: &ServiceId) -> &ServiceEntry {
         self.services.get(id).unwrap_or(&self.empty)
     }
@@ -81,6 +111,15 @@ impl Index {
 
     pub(super) fn names(&self, stack: &str) -> Option<&SharedMap<String, ServiceId>> {
         self.names.get(stack)
+    }
+
+    pub(super) fn network_named(&self, name: &str) -> Option<&NetworkId> {
+        self.networks.get(name)?.first()
+    }
+
+    pub(super) fn has_network_sidecars(&self, stack: &str, service: &str) -> bool {
+        self.network_sidecars
+            .contains_key(&(stack.to_owned(), service.to_owned()))
     }
 
     pub(super) fn unsettled(&self) -> impl Iterator<Item = &ServiceId> {
@@ -136,6 +175,8 @@ impl Index {
         }
         set_membership(&mut self.unsettled, &row.id, !known.is_settled());
         self.update_claims(&row.id, before.as_deref(), Some(row));
+        let (old, new) = (before.as_deref().and_then(as_sidecar), as_sidecar(row));
+        regroup(&mut self.network_sidecars, old, new);
     }
 
     pub(super) fn remove_service(&mut self, row: &Service) {
@@ -150,6 +191,7 @@ impl Index {
             }
         }
         self.update_claims(&row.id, Some(row), None);
+        regroup(&mut self.network_sidecars, as_sidecar(row), None);
         set_membership(&mut self.constrained, &row.id, false);
         set_membership(&mut self.unfinished, &row.id, false);
         set_membership(&mut self.unsettled, &row.id, false);
@@ -160,6 +202,11 @@ impl Index {
                 self.services.remove(&row.id);
             }
         }
+    }
+
+    pub(super) fn set_network(&mut self, before: Option<&Network>, after: Option<&Network>) {
+        let entry = |row: &Network| (row.spec.name.clone(), row.id.clone());
+        regroup(&mut self.networks, before.map(entry), after.map(entry));
     }
 
     /// `row` is `None` for a removed node.
@@ -424,7 +471,38 @@ fn spec(service: Option<&Service>, version: u64) -> Option<&ContainerSpec> {
 }
 
 /// Adds a key to a set or removes it, without a write if nothing changes.
-fn set_membership<K: Ord + Clone>(set: &mut SharedMap<K, ()>, key: &K, is_member: bool) {
+/// Returns a service's entry in [`Index::network_sidecars`].
+fn as_sidecar(row: &Service) -> Option<((String, String), ServiceId)> {
+    let NetworkMode::Service(owner) = &row.spec.container.network else {
+        return None;
+    };
+    let stack = row.stack.clone().filter(|_| !row.is_standalone())?;
+    Some(((stack, owner.clone()), row.id.clone()))
+}
+
+/// Replaces one member of the groups with another.
+fn regroup<K: Ord + Hash + Clone, V: Ord + Clone>(
+    groups: &mut Groups<K, V>,
+    before: Option<(K, V)>,
+    after: Option<(K, V)>,
+) {
+    if before == after {
+        return;
+    }
+    if let Some((key, member)) = before
+        && let Some(group) = groups.get_mut(&key)
+    {
+        group.remove(&member);
+        if group.is_empty() {
+            groups.remove(&key);
+        }
+    }
+    if let Some((key, member)) = after {
+        groups.get_or_default(&key).insert(member);
+    }
+}
+
+fn set_membership<K: Ord + Hash + Clone>(set: &mut SharedMap<K, ()>, key: &K, is_member: bool) {
     if set.contains_key(key) == is_member {
         return;
     }

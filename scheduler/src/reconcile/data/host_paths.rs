@@ -315,7 +315,7 @@ pub(crate) fn existing(
     let (Some(stack), Some(node)) = (&service.stack, &task.node) else {
         return BTreeSet::new();
     };
-    if state.nodes.len() <= 1 || is_of_project(service) {
+    if is_of_project(service) {
         return BTreeSet::new();
     }
     let has_existed = |path: &String| {
@@ -325,7 +325,11 @@ pub(crate) fn existing(
     let paths = mounts
         .filter(|mount| mount.is_writable || !mount.has_copy)
         .map(|mount| mount.path);
-    paths.filter(has_existed).collect()
+    // Only a task with such a path depends on the number of nodes.
+    paths
+        .filter(has_existed)
+        .filter(|_| state.nodes.len() > 1)
+        .collect()
 }
 
 /// Records which new paths now exist, because a node has prepared a container that mounts them.
