@@ -16,6 +16,7 @@ pub(crate) mod reads;
 pub(crate) mod resource_usage;
 pub mod shared_map;
 
+mod digest;
 mod index;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;

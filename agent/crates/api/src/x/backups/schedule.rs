@@ -1,7 +1,7 @@
 //! Runs the [jobs](Job) that are due, while this node is the leader.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use scheduler::backups::{self, failover};
 use scheduler::state::State;
 use tokio::time::{Instant, sleep};
 use wharfie_model::backup::{BackupPolicy, Repository};
-use wharfie_model::time::Timestamp;
+
 use wharfie_sys::clock::wall_time;
 
 use super::jobs::Job;
@@ -60,6 +60,7 @@ async fn lead(context: &Arc<Context>) {
         delays: BTreeMap::new(),
         pruned_at: Instant::now(),
         saved: None,
+        digested: None,
     };
     let mut jobs = FuturesUnordered::new();
     loop {
@@ -94,14 +95,16 @@ struct Schedule {
     /// When a job last ended, and how long it must wait from then.
     delays: BTreeMap<Job, (Instant, Duration)>,
     pruned_at: Instant,
-    /// The [`digest`] of the state in the repository.
+    /// The [digest](State::lasting_digest) of the state in the repository.
     saved: Option<u64>,
+    /// The version that was last digested, and its digest.
+    digested: Option<(u64, u64)>,
 }
 
 impl Schedule {
     /// Returns the jobs to start now.
     fn start(&mut self, state: &State, repository: &Repository) -> Vec<Job> {
-        let (now, digest) = (wall_time(), Some(digest(state)));
+        let now = wall_time();
         let mut due = Vec::from_iter(failover::due(state).into_iter().map(Job::Failover));
         if self.wants_prune(state) {
             due.extend((due.is_empty() && self.running.is_empty()).then_some(Job::Prune));
@@ -115,8 +118,14 @@ impl Schedule {
                 repository.status.latest.as_ref().is_none_or(|it| {
                     backups::has_passed(BackupPolicy::default().every, it.at, now)
                 });
-            let is_worth_it = backups::is_worth_saving(state);
-            due.extend((is_worth_it && (is_old || self.saved != digest)).then_some(Job::SaveState));
+            if backups::is_worth_saving(state) && self.may_start(&Job::SaveState) {
+                let digest = self.digest(state);
+                // Without a digest, the job runs and reports why the state cannot be serialized.
+                if is_old || digest.is_none() || digest != self.saved {
+                    self.saved = digest;
+                    due.push(Job::SaveState);
+                }
+            }
             if !self.running.iter().any(|it| matches!(it, Job::Verify(_))) {
                 due.extend(
                     backups::due_verifications(state, now)
@@ -127,11 +136,19 @@ impl Schedule {
             }
         }
         due.retain(|job| self.may_start(job));
-        if due.contains(&Job::SaveState) {
-            self.saved = digest;
-        }
+
         self.running.extend(due.iter().cloned());
         due
+    }
+
+    fn digest(&mut self, state: &State) -> Option<u64> {
+        if self
+            .digested
+            .is_none_or(|(version, _)| version != state.version)
+        {
+            self.digested = Some((state.version, state.lasting_digest().ok()?));
+        }
+        self.digested.map(|(_, digest)| digest)
     }
 
     fn may_start(&self, job: &Job) -> bool {
@@ -189,54 +206,6 @@ impl Schedule {
     }
 }
 
-/// Digests what a restore needs, and leaves out what changes on its own.
-fn digest(state: &State) -> u64 {
-    let hasher = &mut DefaultHasher::new();
-    for it in state.services.values() {
-        (
-            &it.id,
-            it.version,
-            &it.stopped_slots,
-            it.removal.is_some(),
-            it.rollout.is_finished(),
-        )
-            .hash(hasher);
-    }
-    for it in state.volumes.values() {
-        let status = it.backup_status();
-        (
-            &it.spec.name,
-            it.node(),
-            it.copies.is_created(),
-            status.series.as_nanos(),
-            status.latest.is_some(),
-            status.restored_at.map(Timestamp::as_nanos),
-            status.restored_from,
-        )
-            .hash(hasher);
-    }
-    for it in state.nodes.values() {
-        (
-            &it.id,
-            it.role as u8,
-            it.availability as u8,
-            &it.labels,
-            &it.public_key,
-        )
-            .hash(hasher);
-    }
-    let names = state
-        .deployments
-        .keys()
-        .chain(state.secrets.keys())
-        .chain(state.configs.keys())
-        .chain(state.data.keys());
-    Vec::from_iter(names).hash(hasher);
-    Vec::from_iter(state.networks.keys()).hash(hasher);
-    serde_json::to_vec(&state.cluster).ok().hash(hasher);
-    hasher.finish()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -249,6 +218,7 @@ mod tests {
                 delays: BTreeMap::new(),
                 pruned_at: Instant::now(),
                 saved: None,
+                digested: None,
             };
             let job = Job::Snapshot(vec!["data".into()]);
             schedule.finish(job.clone(), has_succeeded);
