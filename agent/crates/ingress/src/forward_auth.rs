@@ -36,6 +36,7 @@ use super::container_body::ContainerBody;
 use super::reply::{Reply, retry_later};
 use super::retry::{Clients, Outgoing};
 use super::rules::auth_server::AuthServer;
+use super::rules::error::AuthError;
 use super::table::{RouteTable, host_name};
 use super::trusted_proxies::Client;
 use super::{framing, headers};
@@ -63,11 +64,14 @@ pub(super) async fn check(
 ) -> Result<(), Reply> {
     let question = question(server, request, client);
     let decided = timeout(TIMEOUT, ask(server, stack, question, services)).await;
-    let decided = decided.unwrap_or_else(|_| Err("it does not respond".to_owned()));
-    server.set_failure(decided.as_ref().err().cloned());
-    let Ok(response) = decided else {
-        return Err(retry_later("the authentication service is unavailable"));
+    let response = match decided.unwrap_or(Err(AuthError::Timeout)) {
+        Ok(response) => response,
+        Err(error) => {
+            server.set_failure(Some(error));
+            return Err(retry_later("the authentication service is unavailable"));
+        }
     };
+    server.set_failure(None);
     let (mut parts, body) = response.into_parts();
     if parts.status.is_success() {
         for name in &server.headers {
@@ -150,29 +154,29 @@ async fn ask(
     stack: &str,
     question: Option<request::Parts>,
     services: Services<'_>,
-) -> Result<Response<Bytes>, String> {
-    let question = question.ok_or("the request cannot be written")?;
+) -> Result<Response<Bytes>, AuthError> {
+    let question = question.ok_or(AuthError::Unwritable)?;
     let is_loop = question.headers.contains_key(LOOP_MARK)
         || leads_to_forward_auth(&server.settings.url, &services.table.borrow());
     let response = match &server.settings.service {
         Some(name) => ask_service(server, stack, name, question, services).await?,
-        None if is_loop => return Err("the URL's own route has `forward_auth`".to_owned()),
+        None if is_loop => return Err(AuthError::Loop),
         None => ask_outside(server, question).await?,
     };
     let (parts, mut body) = response.into_parts();
     if !(200..500).contains(&parts.status.as_u16()) {
-        return Err(format!("it responds with {}", parts.status));
+        return Err(AuthError::Status(parts.status));
     }
     let mut content = Vec::new();
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|_| "its response is incomplete")?;
+        let frame = frame.map_err(|_| AuthError::Incomplete)?;
         content.extend_from_slice(&frame.into_data().unwrap_or_default());
         if content.len() > MAX_BODY_BYTES {
-            return Err("its response is longer than 1 MiB".to_owned());
+            return Err(AuthError::TooLong);
         }
     }
     if framing::has_other_coding(&parts.headers) {
-        return Err("its response has an unknown transfer coding".to_owned());
+        return Err(AuthError::UnknownCoding);
     }
     Ok(Response::from_parts(parts, content.into()))
 }
@@ -195,10 +199,14 @@ async fn ask_service(
     service: &str,
     parts: request::Parts,
     services: Services<'_>,
-) -> Result<Response<ContainerBody>, String> {
+) -> Result<Response<ContainerBody>, AuthError> {
     let url = &server.settings.url;
     let (port, authority) = (url.port_or_default(), url.authority());
-    let no_route = || format!("{stack}_{service} has no route to port {port}");
+    let no_route = || AuthError::NoRoute {
+        stack: stack.to_owned(),
+        service: service.to_owned(),
+        port,
+    };
     let table = services.table.borrow().clone();
     let (host, route) = table.route_to(stack, service, port).ok_or_else(no_route)?;
     // Keeps a service awake that scales to zero.
@@ -214,7 +222,10 @@ async fn ask_service(
         rules: route.rules.as_ref(),
     };
     let (response, backend) = services.clients.send(&request).await;
-    let response = response.map_err(|_| format!("no container of {stack}_{service} responds"))?;
+    let response = response.map_err(|_| AuthError::NoContainer {
+        stack: stack.to_owned(),
+        service: service.to_owned(),
+    })?;
     // The route may have changed while the request waited for a container.
     let table = services.table.borrow().clone();
     let current = table.route(host, route.path());
@@ -229,45 +240,44 @@ async fn ask_service(
 async fn ask_outside(
     server: &AuthServer,
     mut parts: request::Parts,
-) -> Result<Response<ContainerBody>, String> {
+) -> Result<Response<ContainerBody>, AuthError> {
     (parts.headers).insert(LOOP_MARK, HeaderValue::from_static("1"));
     let url = &server.settings.url;
-    let location = server.location().await.ok_or("its address is unknown")?;
+    let location = server.location().await.ok_or(AuthError::NotLookedUp)?;
     let stream = host_network::run(connect(location.addresses?)).await?;
     if !url.is_https {
         return exchange(stream, parts).await;
     }
     let name = url.host.trim_matches(['[', ']']).to_owned();
-    let name = ServerName::try_from(name).map_err(|error| error.to_string())?;
-    let connector = TlsConnector::from(location.tls.ok_or("TLS is unavailable")?);
+    let name = ServerName::try_from(name)?;
+    let connector = TlsConnector::from(location.tls.ok_or(AuthError::NoTls)?);
     let stream = connector.connect(name, stream).await;
-    exchange(stream.map_err(|error| error.to_string())?, parts).await
+    exchange(stream.map_err(AuthError::Tls)?, parts).await
 }
 
-async fn connect(addresses: Vec<SocketAddr>) -> Result<TcpStream, String> {
-    let mut reason = "its name has no address".to_owned();
+async fn connect(addresses: Vec<SocketAddr>) -> Result<TcpStream, AuthError> {
+    let mut reason = AuthError::NoAddress;
     for address in addresses {
         reason = match timeout(CONNECT_TIMEOUT, open_from(None, address)).await {
             Ok(Ok(stream)) => return Ok(stream),
-            Ok(Err(error)) => format!("{address}: {error}"),
-            Err(_) => format!("{address} does not respond"),
+            Ok(Err(cause)) => AuthError::Connect { address, cause },
+            Err(_) => AuthError::ConnectTimeout(address),
         };
     }
     Err(reason)
 }
 
-async fn exchange<S>(stream: S, parts: request::Parts) -> Result<Response<ContainerBody>, String>
+async fn exchange<S>(stream: S, parts: request::Parts) -> Result<Response<ContainerBody>, AuthError>
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     let handshake = http1::handshake::<_, SharedBody>(TokioIo::new(stream)).await;
-    let (mut sender, connection) = handshake.map_err(|error| error.to_string())?;
+    let (mut sender, connection) = handshake?;
     tasks::spawn(async move {
         // The request reports when the connection ends. A shutdown would keep its port for a minute.
         let _ = connection.without_shutdown().await;
     });
     let request = Request::from_parts(parts, SharedBody::default());
-    let response = sender.send_request(request).await;
-    let response = response.map_err(|error| error.to_string())?;
+    let response = sender.send_request(request).await?;
     Ok(response.map(ContainerBody::from))
 }

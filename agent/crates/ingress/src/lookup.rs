@@ -21,6 +21,7 @@ use wharfie_model::http_url::HttpUrl;
 use wharfie_sys::{host_network, tasks};
 
 use super::rules::auth_server::{AuthServer, Location};
+use super::rules::error::LookupError;
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
@@ -29,7 +30,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Lookups {
     /// The addresses for each `HOST:PORT`, or why there are none.
-    addresses: BTreeMap<String, Result<Vec<SocketAddr>, String>>,
+    addresses: BTreeMap<String, Result<Vec<SocketAddr>, LookupError>>,
     /// The host's CA certificates in base64, if a server uses HTTPS.
     roots: Vec<String>,
 }
@@ -92,11 +93,11 @@ fn name(url: &HttpUrl) -> String {
     format!("{}:{}", url.host, url.port_or_default())
 }
 
-async fn look_up(name: String) -> (String, Result<Vec<SocketAddr>, String>) {
+async fn look_up(name: String) -> (String, Result<Vec<SocketAddr>, LookupError>) {
     let addresses = match timeout(LOOKUP_TIMEOUT, lookup_host(name.clone())).await {
         Ok(Ok(addresses)) => Ok(addresses.collect()),
-        Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err("the name server does not respond".to_owned()),
+        Ok(Err(error)) => Err(LookupError::Failed(error.to_string())),
+        Err(_) => Err(LookupError::Timeout),
     };
     (name, addresses)
 }

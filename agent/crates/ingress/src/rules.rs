@@ -5,6 +5,7 @@
 
 pub(super) mod auth_server;
 pub(super) mod basic_auth;
+pub(super) mod error;
 mod rate_limit;
 pub(super) mod sticky;
 
@@ -18,6 +19,7 @@ use wharfie_model::route_rules::RouteRules;
 
 use self::auth_server::AuthServer;
 use self::basic_auth::Users;
+use self::error::Defect;
 use self::rate_limit::RateLimiter;
 use self::sticky::Sticky;
 use super::headers::MAX_HEADERS;
@@ -26,7 +28,7 @@ use super::headers::MAX_HEADERS;
 pub(super) struct Rules {
     assigned: Arc<AssignedRules>,
     /// Why the rules cannot be applied. The route then refuses every request.
-    pub(super) defect: Option<String>,
+    pub(super) defect: Option<Defect>,
     pub(super) limiter: Option<RateLimiter>,
     pub(super) users: Option<Users>,
     pub(super) auth_server: Option<AuthServer>,
@@ -49,19 +51,19 @@ impl Rules {
         }))
     }
 
-    fn prepare(assigned: &Arc<AssignedRules>) -> Result<Self, String> {
+    fn prepare(assigned: &Arc<AssignedRules>) -> Result<Self, Defect> {
         if let Some(name) = assigned.unknown_rule() {
-            return Err(format!("this node must be upgraded for the rule `{name}`"));
+            return Err(Defect::UnknownRule(name.to_owned()));
         }
         let rules = &assigned.rules;
         if rules.headers.len() > MAX_HEADERS {
-            return Err(format!("`headers` has more than {MAX_HEADERS} entries"));
+            return Err(Defect::TooManyHeaders { limit: MAX_HEADERS });
         }
         let users = |secret: &String| {
             let users = assigned.users.as_ref().and_then(Users::parse);
-            users.ok_or_else(|| format!("the `basic_auth` secret `{secret}` cannot be used"))
+            users.ok_or_else(|| Defect::UnusableSecret(secret.clone()))
         };
-        let header = |(name, value): (&String, &String)| -> Result<_, String> {
+        let header = |(name, value): (&String, &String)| -> Result<_, Defect> {
             Ok((header_name(name)?, header_value(value)?))
         };
         let headers = rules.headers.iter().map(header);
@@ -88,7 +90,8 @@ impl Rules {
 
     /// Returns why the route refuses all requests, or why it has refused the last one.
     pub(super) fn problem(&self) -> Option<String> {
-        (self.defect.clone()).or_else(|| self.auth_server.as_ref()?.failure())
+        let defect = self.defect.as_ref().map(Defect::to_string);
+        defect.or_else(|| self.auth_server.as_ref()?.failure())
     }
 }
 
@@ -98,10 +101,10 @@ impl fmt::Debug for Rules {
     }
 }
 
-fn header_name(name: &str) -> Result<HeaderName, String> {
-    HeaderName::try_from(name).map_err(|_| format!("`{name}` is not the name of a header"))
+fn header_name(name: &str) -> Result<HeaderName, Defect> {
+    HeaderName::try_from(name).map_err(|_| Defect::HeaderName(name.to_owned()))
 }
 
-fn header_value(value: &str) -> Result<HeaderValue, String> {
-    HeaderValue::from_str(value).map_err(|_| format!("{value:?} is not the value of a header"))
+fn header_value(value: &str) -> Result<HeaderValue, Defect> {
+    HeaderValue::from_str(value).map_err(|_| Defect::HeaderValue(value.to_owned()))
 }

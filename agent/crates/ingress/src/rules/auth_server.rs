@@ -9,6 +9,7 @@ use rustls::ClientConfig;
 use tokio::sync::watch;
 use wharfie_model::route_rules::ForwardAuth;
 
+use super::error::{AuthError, Defect, LookupError};
 use super::header_name;
 
 pub(crate) struct AuthServer {
@@ -18,18 +19,18 @@ pub(crate) struct AuthServer {
     /// Only for a server outside the stack. `None` until the node has looked up its name.
     location: watch::Sender<Option<Location>>,
     /// Why the last request got no decision.
-    failure: Mutex<Option<String>>,
+    failure: Mutex<Option<AuthError>>,
 }
 
 #[derive(Clone)]
 pub(crate) struct Location {
     /// The addresses, or why the name has none.
-    pub(crate) addresses: Result<Vec<SocketAddr>, String>,
+    pub(crate) addresses: Result<Vec<SocketAddr>, LookupError>,
     pub(crate) tls: Option<Arc<ClientConfig>>,
 }
 
 impl AuthServer {
-    pub(super) fn new(settings: &ForwardAuth) -> Result<Self, String> {
+    pub(super) fn new(settings: &ForwardAuth) -> Result<Self, Defect> {
         let headers = settings.headers.iter().map(|name| header_name(name));
         Ok(Self {
             settings: settings.clone(),
@@ -57,12 +58,12 @@ impl AuthServer {
         Option::clone(&known)
     }
 
-    pub(crate) fn set_failure(&self, reason: Option<String>) {
+    pub(crate) fn set_failure(&self, reason: Option<AuthError>) {
         *self.failure.lock() = reason;
     }
 
     pub(super) fn failure(&self) -> Option<String> {
-        let reason = self.failure.lock().clone()?;
+        let reason = self.failure.lock().as_ref()?.to_string();
         let url = &self.settings.url;
         Some(format!("`forward_auth` to {url} has failed: {reason}"))
     }

@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use wharfie_model::route_rules::RateLimit;
 
+use super::error::Defect;
+
 /// Bounds the memory of a route to a few megabytes. Further clients share one bucket.
 const MAX_CLIENTS: usize = 100_000;
 const MIN_SWEEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -30,9 +32,9 @@ struct Buckets {
 }
 
 impl RateLimiter {
-    pub(super) fn new(limit: RateLimit) -> Result<Self, String> {
+    pub(super) fn new(limit: RateLimit) -> Result<Self, Defect> {
         let interval = limit.period.checked_div(limit.requests);
-        let interval = interval.ok_or("`rate_limit` allows no requests")?;
+        let interval = interval.ok_or(Defect::NoRequests)?;
         Ok(Self {
             interval,
             tolerance: interval.saturating_mul(limit.burst.saturating_sub(1)),
