@@ -20,7 +20,7 @@ use wharfie_sys::namespace::NetworkNamespace;
 use wharfie_sys::tasks;
 
 use super::handover::Handover;
-use super::process::{Need, Request};
+use super::process::{Need, Reply, Request};
 use super::{DnsError, DnsView, PROCESS, Queries};
 
 /// The name servers of this host's containers.
@@ -133,8 +133,8 @@ impl NameServers {
             return Ok(());
         }
         Handover::open(pid).await?.send(&stream).await?;
-        let result: Result<(), String> = self.companion.answer(&mut stream).await?;
-        result.map_err(io::Error::other)
+        let result: Reply = self.companion.answer(&mut stream).await?;
+        result.map_err(io::Error::from)
     }
 
     /// Returns when the process has the current names.
@@ -173,8 +173,8 @@ impl NameServers {
 
     async fn request(self: &Arc<Self>, request: &Request) -> io::Result<()> {
         self.start().await?;
-        let result: Result<(), String> = self.companion.request(request).await?;
-        result.map_err(io::Error::other)
+        let result: Reply = self.companion.request(request).await?;
+        result.map_err(io::Error::from)
     }
 
     /// Makes sure that the process runs, and knows the names.
@@ -189,8 +189,8 @@ impl NameServers {
         };
         let networks = self.known().networks.clone();
         let update = Request::Update(networks);
-        let result: Result<(), String> = self.companion.request(&update).await?;
-        result.map_err(io::Error::other)?;
+        let result: Reply = self.companion.request(&update).await?;
+        result.map_err(io::Error::from)?;
         let servers = self.clone();
         *watcher = Some(tasks::spawn(servers.restart_after(stream)));
         Ok(())

@@ -39,7 +39,36 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// After an upgrade, a node moves its containers to a newer process within this time.
 const MAX_REPLACED: Duration = Duration::from_secs(30);
 
-/// A request from the node. The reply is a `Result<(), String>`.
+/// The reply to most requests.
+pub(super) type Reply = Result<(), ServeError>;
+
+/// Why the process cannot serve a container. The node adds what has failed.
+#[derive(Debug, thiserror::Error, Serialize, Deserialize)]
+#[error("{message}")]
+pub(super) struct ServeError {
+    errno: Option<i32>,
+    message: String,
+}
+
+impl From<io::Error> for ServeError {
+    fn from(error: io::Error) -> Self {
+        Self {
+            errno: error.raw_os_error(),
+            message: error.to_string(),
+        }
+    }
+}
+
+impl From<ServeError> for io::Error {
+    fn from(error: ServeError) -> Self {
+        match error.errno {
+            Some(errno) => Self::from_raw_os_error(errno),
+            None => Self::other(error),
+        }
+    }
+}
+
+/// A request from the node, which gets a [`Reply`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Request {
     /// The names on all networks.
@@ -163,8 +192,7 @@ impl Servers {
                     return;
                 }
                 let served = self.serve(container, namespace, view, &mut stream).await;
-                // The node's process reports what failed; this is only the reason.
-                served.map_err(|error| error.to_string())
+                served.map_err(ServeError::from)
             }
             Request::Stop { container } => {
                 self.namespaces.lock().await.remove(&container);
