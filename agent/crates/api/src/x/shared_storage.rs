@@ -12,9 +12,19 @@ use wharfie_model::node::NodeState;
 
 use super::host_paths::{ANSWER_TIMEOUT, MAX_PARALLEL_CALLS};
 use crate::endpoint::body::Json;
+use crate::error::EngineError;
 use crate::response::ApiResult;
 use crate::typed::JsonRequest;
 use crate::{Context, proxy};
+
+/// Why a node has not said which paths it has.
+#[derive(Debug, thiserror::Error)]
+enum AskError {
+    #[error("the node is not responding")]
+    Silent,
+    #[error(transparent)]
+    Request(#[from] EngineError),
+}
 
 /// Asks all nodes that are ready. One that does not answer counts as lacking all paths.
 pub(super) async fn problems(context: &Context, paths: &BTreeSet<String>) -> Problems {
@@ -40,20 +50,17 @@ async fn ask(
     context: &Context,
     node: &NodeId,
     paths: &BTreeSet<String>,
-) -> Result<BTreeMap<String, String>, String> {
+) -> Result<BTreeMap<String, String>, AskError> {
     if *node == context.node {
         return Ok(check(context, paths).await);
     }
-    let silent = || "the node is not responding".to_owned();
-    let target = proxy::node_target(context, &context.state(), node).ok_or_else(silent)?;
+
+    let target = proxy::node_target(context, &context.state(), node).ok_or(AskError::Silent)?;
     let answer = timeout(
         ANSWER_TIMEOUT,
         proxy::post_json(context, &target, "/x/host/storage", paths),
     );
-    answer
-        .await
-        .map_err(|_| silent())?
-        .map_err(|error| error.to_string())
+    Ok(answer.await.map_err(|_| AskError::Silent)??)
 }
 
 /// `POST /x/host/storage`
