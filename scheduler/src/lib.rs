@@ -7,6 +7,7 @@
 //! | [`state`] | the replicated state, and the application of changes |
 //! | [`reconcile`] | the changes that move the actual state toward the desired state |
 //! | [`assignment`] | the tasks of a node, with everything that it needs to run them |
+//! | [`images`] | the images that the cluster needs, and the nodes that keep copies |
 //! | [`status`] | the status of a stack, for display |
 //! | [`plan`] | what a deployment would change |
 //! | [`drain`] | what is left on a node, and where its volumes can go |
@@ -44,6 +45,7 @@ mod availability;
 pub mod backups;
 pub mod control_plane;
 pub mod drain;
+pub mod images;
 pub mod plan;
 pub mod raft;
 pub mod reachability;

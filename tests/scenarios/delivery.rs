@@ -429,6 +429,44 @@ fn a_node_collects_only_the_images_that_nothing_needs() {
 }
 
 #[test]
+fn an_image_that_is_tagged_by_commit_goes_when_it_leaves_the_history() {
+    let mut host = Host::bare();
+    let settings = host.path("agent.yaml");
+    fs::write(&settings, "image-gc: {min-age: 1s, high-threshold: 100}").unwrap();
+    host.options = vec![format!("--config-file={}", settings.display())];
+    host.start_agent();
+    let name = |commit: u32| format!("own.invalid/app:{commit}");
+    for commit in 0..=12 {
+        host.import(
+            "busybox",
+            &name(commit),
+            &["--change", &format!("ENV COMMIT={commit}")],
+        );
+    }
+    host.wharfie(&format!("image tag {} kept", name(1)))
+        .succeeds();
+    for commit in 1..=12 {
+        let file = format!(
+            "services: {{web: {{image: '{}', init: true, command: sleep 9999}}}}",
+            name(commit)
+        );
+        host.compose("app", &file, "up -d").succeeds();
+    }
+    // The first was never deployed, and the second has another name.
+    let is_gone = |commit: &u32| {
+        host.wharfie(&format!("image inspect {}", name(*commit)))
+            .code
+            != 0
+    };
+    eventually("only the third image is collected", || {
+        let gone = Vec::from_iter((0..=12).filter(is_gone));
+        (gone == [2]).then_some(()).ok_or(format!("{gone:?}"))
+    });
+    host.wharfie("-p app rollback --to 3").succeeds();
+    host.wharfie("-p app down").succeeds();
+}
+
+#[test]
 fn a_backup_with_images_runs_on_an_empty_host() {
     let mut cluster = Cluster::nodes(2);
     let (host, file) = (cluster.host(0), cluster.switch().path("backup"));

@@ -663,10 +663,12 @@ fn a_plan_warns_before_data_is_lost_and_a_prune_keeps_the_rollback_image() {
     (host.compose("app", text, "plan -V").succeeds())
         .says("the data in its anonymous volumes is deleted");
     // The first image loses its name.
-    host.import_with("app:1", &[("app/version", "0:0 755", "2")]);
-    host.compose("app", text, "up -d").succeeds();
+    for version in ["2", "3"] {
+        host.import_with("app:1", &[("app/version", "0:0 755", version)]);
+        host.compose("app", text, "up -d").succeeds();
+    }
     host.wharfie("image prune -f").succeeds();
-    host.wharfie("-p app rollback").succeeds();
+    host.wharfie("-p app rollback --to 1").succeeds();
     host.exec("app", "web", "grep 1 /app/version").succeeds();
     host.wharfie("-p app down -v -t0").succeeds();
     host.leaves_nothing();

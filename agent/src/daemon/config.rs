@@ -75,7 +75,9 @@ impl DaemonConfig {
     pub(super) fn description(&self) -> NodeDescription {
         let detected = node_info::detect(&self.labels, &self.generic_resources);
         let ui_url = (self.ui.as_ref()).map(|settings| settings.url(&detected.hostname));
+        let registry = self.registry.as_ref().map(|registry| registry.name.clone());
         NodeDescription {
+            registry: registry.unwrap_or_default(),
             address_pools: self.address_pools.clone(),
             ui_url: ui_url.unwrap_or_default(),
             alert_receivers: (self.webhooks.iter())

@@ -213,6 +213,11 @@ impl Tasks {
             manager_link_rx: channels.manager_link_rx.clone(),
             report_tx: channels.report_tx.clone(),
         };
+        let image_copies = wharfie_api::keep_image_copies(
+            config.context.clone(),
+            config.image_gc,
+            config.last_known_rx.clone(),
+        );
         let leases = (config.drivers.leases.clone()).keep(
             config.membership.clone(),
             manager.clone(),
@@ -225,7 +230,6 @@ impl Tasks {
         let mut background = JoinSet::new();
         background.spawn(allocator::trim_when_idle(manager.states()).boxed());
         background.spawn(expire_logs(containers.former_logs()).boxed());
-        background.spawn(puller.peer_images().clone().keep_standby_copies().boxed());
         background.spawn(
             follow::run(
                 manager.clone(),
@@ -248,10 +252,7 @@ impl Tasks {
         background.spawn(wharfie_api::run_snapshots(config.context.clone()).boxed());
         background
             .spawn(wharfie_api::collect_images(config.context.clone(), config.image_gc).boxed());
-        background.spawn(
-            wharfie_api::keep_second_copies(config.context.clone(), config.image_gc).boxed(),
-        );
-        background.spawn(wharfie_api::replicate_images(config.context.clone()).boxed());
+        background.spawn(image_copies.boxed());
         background
             .spawn(autolock::follow(config.context.key_file.clone(), manager.states()).boxed());
         if let Some(settings) = config.backup {

@@ -10,6 +10,7 @@ use wharfie_model::id::{NetworkId, NodeId, ServiceId, TaskId};
 use super::http;
 use super::parts::{self, AssignmentInputs, ClusterPart, NetworkPart, NodePart, Run, ServicePart};
 use super::published::IngressService;
+use crate::images;
 use crate::state::{State, Table};
 
 /// What a part is built for. A subject follows those whose parts it uses.
@@ -17,6 +18,7 @@ use crate::state::{State, Table};
 pub(super) enum Subject {
     Cluster,
     Volumes,
+    Images,
     Node(NodeId),
     Task(TaskId),
     Service(ServiceId),
@@ -57,7 +59,7 @@ impl Subject {
     /// Returns the subjects of all parts.
     pub(super) fn all(state: &State) -> BTreeSet<Self> {
         let mut all = Self::of_changed_rows(state, &State::default());
-        all.extend([Self::Cluster, Self::Volumes, Self::Http]);
+        all.extend([Self::Cluster, Self::Volumes, Self::Images, Self::Http]);
         all
     }
 
@@ -76,7 +78,7 @@ impl Subject {
 
     pub(super) fn exists(&self, state: &State) -> bool {
         match self {
-            Self::Cluster | Self::Volumes | Self::Http => true,
+            Self::Cluster | Self::Volumes | Self::Images | Self::Http => true,
             Self::Node(id) => state.nodes.contains_key(id),
             Self::Task(id) => state.tasks.contains_key(id),
             Self::Service(id) => state.services.contains_key(id),
@@ -105,16 +107,8 @@ impl PartBuilder {
             Subject::Cluster => {
                 round.affects_all |= replace(&mut inputs.cluster, ClusterPart::of(state))
             }
-            Subject::Volumes => {
-                let (old, new) = (&inputs.volumes, parts::volumes(state));
-                let nodes = old.keys().chain(new.keys());
-                round.nodes.extend(
-                    nodes
-                        .filter(|node| old.get(*node) != new.get(*node))
-                        .cloned(),
-                );
-                inputs.volumes = Arc::new(new);
-            }
+            Subject::Volumes => replace_by_node(&mut inputs.volumes, parts::volumes(state), round),
+            Subject::Images => replace_by_node(&mut inputs.images, images::assigned(state), round),
             Subject::Node(id) => {
                 let part = state.nodes.get(id).map(|row| NodePart::of(state, row));
                 if set(&mut inputs.nodes, id, part) {
@@ -234,6 +228,18 @@ fn replace<T: PartialEq>(known: &mut Arc<T>, part: T) -> bool {
         *known = Arc::new(part);
     }
     has_changed
+}
+
+/// Replaces a part that has a share for each node, and notes the nodes whose share has changed.
+fn replace_by_node<T: PartialEq>(
+    known: &mut Arc<BTreeMap<NodeId, T>>,
+    part: BTreeMap<NodeId, T>,
+    round: &mut Round,
+) {
+    let nodes = known.keys().chain(part.keys());
+    let changed = nodes.filter(|node| known.get(*node) != part.get(*node));
+    round.nodes.extend(changed.cloned());
+    *known = Arc::new(part);
 }
 
 /// Sets or removes a part. Returns whether it has changed.

@@ -13,7 +13,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use wharfie_model::assignment::{
-    AssignedNetwork, AssignedTask, AssignedVolume, Assignment, HttpIngress,
+    AssignedImages, AssignedNetwork, AssignedTask, AssignedVolume, Assignment, HttpIngress,
 };
 use wharfie_model::cluster::Secret;
 use wharfie_model::content::StoredContent;
@@ -39,6 +39,7 @@ pub(crate) struct AssignmentInputs {
     pub(super) cluster: Arc<ClusterPart>,
     pub(super) nodes: Table<NodeId, NodePart>,
     pub(super) volumes: Arc<BTreeMap<NodeId, Vec<AssignedVolume>>>,
+    pub(super) images: Arc<BTreeMap<NodeId, AssignedImages>>,
     /// Only nodes that have runs.
     pub(super) runs: SharedMap<NodeId, Table<TaskId, Run>>,
     pub(super) networks: Table<NetworkId, NetworkPart>,
@@ -125,6 +126,7 @@ impl AssignmentInputs {
                 .map(|network| network.seen_from(node, tunnel_end))
                 .collect(),
             volumes: self.volumes.get(node).cloned().unwrap_or_default(),
+            images: self.images.get(node).cloned().unwrap_or_default(),
             secrets: contents(runs.iter().flat_map(|run| &run.secrets)),
             configs: contents(runs.iter().flat_map(|run| &run.configs)),
             logins: runs.iter().filter_map(login).collect(),

@@ -181,7 +181,8 @@ fn updates_only_affected_nodes() {
         &mut state,
         Change::SetNode(other.clone().into()),
     );
-    assert_eq!(changed, "n2");
+    // Each manager keeps the builds of the other.
+    assert_eq!(changed, "n1 n2");
     other.labels.insert("disk".to_owned(), "ssd".to_owned());
     let changed = publish(
         &mut publisher,
@@ -191,7 +192,7 @@ fn updates_only_affected_nodes() {
     assert_eq!(changed, "");
     other.role = Role::Worker;
     let changed = publish(&mut publisher, &mut state, Change::SetNode(other.into()));
-    assert_eq!(changed, "n2");
+    assert_eq!(changed, "n1 n2");
     let task = (**state.tasks.values().next().unwrap()).clone();
     let order = Change::Desire(task.id.clone(), DesiredState::Shutdown, None);
     assert_eq!(publish(&mut publisher, &mut state, order.clone()), "n1");

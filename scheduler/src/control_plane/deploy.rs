@@ -504,6 +504,7 @@ fn record_stack(
         removal: None,
         logins,
         images,
+        retired_images: known.map_or_else(Vec::new, |known| known.retired_images.clone()),
         created_at: known.map_or(draft.now, |known| known.created_at),
         updated_at: known.map_or(draft.now, |known| known.updated_at),
     };

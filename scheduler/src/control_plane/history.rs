@@ -229,17 +229,23 @@ fn remove_oldest(draft: &mut Draft<'_>, stack: &str) {
     let mut before: Option<&Arc<Deployment>> = None;
     for deployment in deployments(draft.state(), stack) {
         if before.is_some_and(|before| only_scales(before, deployment)) {
-            scalings.push(deployment.number);
+            scalings.push(deployment.clone());
         } else {
-            releases.push(deployment.number);
+            releases.push(deployment.clone());
         }
         before = Some(deployment);
     }
-    for numbers in [releases, scalings] {
-        for number in numbers.into_iter().rev().skip(KEPT) {
-            draft.push(Change::RemoveDeployment(Deployment::key(stack, number)));
-        }
+    let mut removed = Vec::new();
+    for kept in [&mut releases, &mut scalings] {
+        removed.extend(kept.drain(..kept.len().saturating_sub(KEPT)));
     }
+    for deployment in &removed {
+        draft.push(Change::RemoveDeployment(Deployment::key(
+            stack,
+            deployment.number,
+        )));
+    }
+    crate::images::retire(draft, stack, &removed, &[releases, scalings].concat());
 }
 
 /// Returns whether a rollback can use the previous record instead of this one.

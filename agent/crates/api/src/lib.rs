@@ -93,9 +93,8 @@ pub use error::EngineError;
 pub use listen::{ListenError, listen, socket_group};
 use remote::RemoteListener;
 pub use x::backups::schedule::run_snapshots;
+pub use x::delivery::copies::keep_image_copies;
 pub use x::delivery::gc::collect_images;
-pub use x::delivery::replicate::replicate_images;
-pub use x::delivery::second_copies::keep_second_copies;
 pub use x::volumes::snapshots::before_update::deployer;
 
 /// Serves the sockets until shutdown, then gives open connections a short grace period. Web UI

@@ -17,9 +17,9 @@
 //! knows it. The user is warned in that case, because a worker could inject its own program into
 //! every service. A *digest* is accepted only with the manifests that prove it.
 //!
-//! A worker may pull only the images of its own tasks, and of tasks that are about to be placed on it. A
-//! manager, or a worker that is trusted with [`builds`], may pull any image. A node serves
-//! a few blobs at a time and responds "busy" to other nodes, which then pull from the nodes that
+//! A worker may pull only the images of its own tasks, of tasks that are about to be placed on it, and the
+//! copies in its assignment. A manager, or a worker that is trusted with [`builds`], may pull any image.
+//! A node serves a few blobs at a time and responds "busy" to other nodes, which then pull from the nodes that
 //! were served first. Nodes that want the same layer at the same time [`relay`] it to each other.
 //!
 //! A node can act as a [`registry`] for other engines. Images that they push reach the other nodes
@@ -52,13 +52,12 @@ mod builds;
 pub mod follow;
 pub mod image_policy;
 mod locate;
-mod needed;
 mod peer_pull;
 pub mod puller;
 pub mod registry;
 mod relay;
 mod serve;
-mod standby;
+mod unused;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -79,6 +78,7 @@ use wharfie_sys::time_format::unix_seconds;
 
 pub use self::builds::Lookup;
 use self::locate::PullGrant;
+pub use self::unused::UnusedImage;
 
 /// Maximum number of blobs that this node sends concurrently, across all nodes. More would slow
 /// each transfer down.
@@ -103,6 +103,8 @@ pub struct PeerImages {
 pub enum PeerImageError {
     #[error("cannot find the nodes that have {image}, because no manager responded: {reason}")]
     NoManager { image: String, reason: String },
+    #[error("cannot tell which images the cluster needs, because no manager responded: {reason}")]
+    UnknownNeeds { reason: String },
     /// A node may have another image under the same name.
     #[error("no node has {image} with the deployed ID {id}")]
     NotFound { image: String, id: String },
@@ -220,9 +222,9 @@ impl PeerImages {
                 handler(self, builds::serve_built),
             )
             .route(
-                needed::PATH,
+                unused::PATH,
                 RequiredRole::Member,
-                handler(self, needed::serve),
+                handler(self, unused::serve),
             )
     }
 

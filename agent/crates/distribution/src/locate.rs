@@ -131,7 +131,7 @@ fn providers(state: &State, image: &str, requester: &NodeId) -> Option<Providers
 }
 
 /// Returns whether a node may pull the image: it is a builder, or a worker with a task that needs
-/// the image.
+/// the image, or a worker that keeps a copy of it.
 fn may_pull(state: &State, node: &NodeId, image: &str) -> bool {
     if (state.nodes.get(node)).is_some_and(|node| node.is_builder()) {
         return true;
@@ -145,6 +145,9 @@ fn may_pull(state: &State, node: &NodeId, image: &str) -> bool {
                 .pins()
                 .any(|pin| pin.ids().any(|id| id == image))
         })
+        || scheduler::images::assigned(state)
+            .get(node)
+            .is_some_and(|images| images.copies.iter().any(|copy| copy.id == image))
 }
 
 impl PeerImages {

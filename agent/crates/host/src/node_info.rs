@@ -196,6 +196,7 @@ pub fn detect(
         alert_receivers: BTreeSet::new(),
         has_backup_schedule: false,
         has_dns_provider: false,
+        registry: String::new(),
         wireguard_key: String::new(),
         preserves_client_ip: wharfie_network::preserves_client_ip(),
     }

@@ -1,10 +1,11 @@
 //! The images that a node may remove on its own: those that it has pulled on its own, and those without a name.
+//! A name under which a stack has retired the image does not count.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::metadata::MetadataStore;
-use crate::{ContainerUse, Image, ImageError, ImageId, Images, Removed};
+use crate::{ContainerUse, Image, ImageError, ImageId, Images, Reference, Removed};
 
 impl Images {
     /// Records that no user has asked for an image on this node.
@@ -31,8 +32,13 @@ impl Images {
     /// Returns the images that may be removed if nothing needs them.
     pub fn collectable(&self) -> Vec<Arc<Image>> {
         let (view, mut images) = (self.view(), self.list());
-        images.retain(|image| is_collectable(&view.metadata, &image.id));
+        images.retain(|image| is_collectable(&view.metadata, &image.id, &[]));
         images
+    }
+
+    /// Returns whether an image may be removed if nothing needs it.
+    pub fn is_collectable(&self, id: &ImageId, retired_as: &[Reference]) -> bool {
+        is_collectable(&self.view().metadata, id, retired_as)
     }
 
     /// Returns the size in bytes of the layers that only these images have.
@@ -55,7 +61,11 @@ impl Images {
     /// # Errors
     ///
     /// Returns [`ImageError`] if the containers cannot be listed, or the metadata cannot be written.
-    pub async fn collect(&self, id: ImageId) -> Result<Vec<Removed>, ImageError> {
+    pub async fn collect(
+        &self,
+        id: ImageId,
+        retired_as: &[Reference],
+    ) -> Result<Vec<Removed>, ImageError> {
         let remove = |metadata: &mut MetadataStore| {
             // A build or a new container may be reading it.
             let is_idle = self.gc_lock.try_write().is_ok() && self.dedup_lock.try_write().is_ok();
@@ -63,7 +73,7 @@ impl Images {
                 reason: error.to_string(),
             })?;
             if !is_idle
-                || !is_collectable(metadata, &id)
+                || !is_collectable(metadata, &id, retired_as)
                 || used.iter().any(|it| it.id == id.to_string())
             {
                 return Ok(Vec::new());
@@ -85,10 +95,19 @@ fn is_cached(metadata: &MetadataStore, id: &ImageId) -> bool {
     metadata.images.get(id).is_some_and(|it| it.is_cached)
 }
 
-fn is_collectable(metadata: &MetadataStore, id: &ImageId) -> bool {
+fn is_collectable(metadata: &MetadataStore, id: &ImageId, retired_as: &[Reference]) -> bool {
+    let is_retired = |name: &Reference| {
+        let is_same = |retired: &Reference| {
+            retired.canonical() == name.canonical()
+                || name.digest().is_some() && retired.is_beside(name)
+        };
+        // The cluster's registry keeps what was pushed to it.
+        retired_as.iter().any(is_same) && !metadata.hosted.contains_key(name)
+    };
+    let mut names = metadata.names.iter().filter(|(_, named)| *named == id);
     // A second copy may be the last one.
     (metadata.images.get(id)).is_none_or(|it| it.second_copy.is_none())
-        && (is_cached(metadata, id) || !metadata.names.values().any(|named| named == id))
+        && (is_cached(metadata, id) || names.all(|(name, _)| is_retired(name)))
         && !metadata
             .indexes
             .values()

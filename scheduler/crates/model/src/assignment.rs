@@ -69,6 +69,8 @@ pub struct Assignment {
     #[serde(default)]
     pub http: HttpIngress,
     pub volumes: Vec<AssignedVolume>,
+    #[serde(default, skip_serializing_if = "AssignedImages::is_empty")]
+    pub images: AssignedImages,
     /// The managed plugins. Identical on all nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub plugins: Vec<Arc<Plugin>>,
@@ -86,6 +88,30 @@ impl Assignment {
     pub fn number(&self) -> (u64, u64) {
         (self.epoch, self.generation)
     }
+}
+
+/// The images that a node keeps so that they survive the loss of another node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AssignedImages {
+    /// Images of services, ordered by ID.
+    pub copies: Vec<ImageCopy>,
+    /// The nodes of whose own images this node keeps second copies.
+    pub builders: BTreeSet<NodeId>,
+}
+
+impl AssignedImages {
+    pub fn is_empty(&self) -> bool {
+        self.copies.is_empty() && self.builders.is_empty()
+    }
+}
+
+/// An image to pull from another node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImageCopy {
+    pub id: String,
+    /// Such as `linux/amd64`; `None` for the node's own platform.
+    pub platform: Option<String>,
 }
 
 /// The latest task of one container.

@@ -40,6 +40,15 @@ pub struct ResolvedImage {
     pub since: Timestamp,
 }
 
+/// An image that has left its stack's history, in which a later image of its repository remains.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RetiredImage {
+    /// The name by which it was deployed.
+    pub name: String,
+    pub id: String,
+    pub at: Timestamp,
+}
+
 /// Returns the registry of an image name: the first component if it cannot be part of a path (it
 /// contains a dot, a port or uppercase letters, or is `localhost`), otherwise Docker Hub,
 /// `docker.io`.

@@ -55,6 +55,9 @@ pub struct NodeDescription {
     /// The node's public key for encrypted networks, in hex; empty on a standalone host.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub wireguard_key: String,
+    /// The name of the registry that the node serves; empty if it serves none.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub registry: String,
     /// Whether the node's settings let it publish the DNS records that certificate authorities ask for.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_dns_provider: bool,

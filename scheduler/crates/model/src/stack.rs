@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::cluster::Secret;
 use super::content::ContentSpec;
-use super::image::ResolvedImage;
+use super::image::{ResolvedImage, RetiredImage};
 use super::network::NetworkSpec;
 use super::service::ServiceSpec;
 use super::time::Timestamp;
@@ -75,6 +75,9 @@ pub struct StackRecord {
     /// after a rollback, or because the last deployment did not replace them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub images: BTreeMap<String, ResolvedImage>,
+    /// The latest images that nodes may remove although they have a name, the oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub retired_images: Vec<RetiredImage>,
     pub created_at: Timestamp,
     pub updated_at: Timestamp,
 }

@@ -98,6 +98,53 @@ fn remembers_ten_deployments_and_none_after_down() {
     assert_eq!(world.plane.state().deployments.len(), 0);
 }
 
+/// Deploys each image, with its name as its ID.
+fn deploy_images(world: &mut World, images: impl IntoIterator<Item = String>) {
+    for image in images {
+        let options = DeployOptions {
+            pins: [("web".into(), ImagePin::new(image.clone(), None))].into(),
+            ..DeployOptions::default()
+        };
+        world.up_with(&format!("web {image}"), options).unwrap();
+        world.finish_update();
+    }
+}
+
+#[test]
+fn the_image_of_every_remembered_deployment_is_needed() {
+    let mut world = World::new();
+    deploy_images(&mut world, (1..=12).map(|commit| format!("app:{commit}")));
+    let needs = crate::images::needs(world.plane.state());
+    let is_needed = |commit: &u32| needs.digests.contains(&format!("app:{commit}"));
+    assert!((1..=12).filter(is_needed).eq(3..=12), "{needs:?}");
+}
+
+#[test]
+fn an_image_is_retired_when_later_ones_of_its_repository_push_it_out_of_the_history() {
+    let mut world = World::new();
+    deploy_images(&mut world, ["other:1", "app:again"].map(str::to_owned));
+    deploy_images(
+        &mut world,
+        (1..=11).map(|commit| {
+            if commit == 5 {
+                "app:again".to_owned()
+            } else {
+                format!("app:{commit}")
+            }
+        }),
+    );
+    let retired = |world: &World| {
+        let retired = crate::images::needs(world.plane.state()).retired;
+        Vec::from_iter(retired.into_iter().map(|image| image.name)).join(" ")
+    };
+    assert_eq!(retired(&world), "app:1");
+    deploy_images(&mut world, ["app:12".to_owned()]);
+    assert_eq!(retired(&world), "app:1 app:2");
+    world.down(Volumes::Keep);
+    world.settle();
+    assert_eq!(retired(&world), "");
+}
+
 #[test]
 fn scaling_does_not_push_releases_out_of_the_history() {
     let mut world = World::new();

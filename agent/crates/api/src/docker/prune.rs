@@ -91,7 +91,7 @@ pub(crate) async fn preview(
             .collect(),
         "volumes" => unused_volumes(context, request).await?,
         "images" => {
-            let (prune, candidates) = image_candidates(context, &state, request)?;
+            let (prune, candidates) = image_candidates(context, &state, request).await?;
             let images = context.images.list();
             let unused = images.iter().filter(|image| {
                 candidates.contains(&image.id)
@@ -265,7 +265,7 @@ pub(crate) fn unused_images(context: &Context) -> Vec<Arc<Image>> {
 }
 
 /// Returns the images that match the filters and that no service will need later.
-fn image_candidates(
+async fn image_candidates(
     context: &Context,
     state: &State,
     request: &ApiRequest,
@@ -282,36 +282,29 @@ fn image_candidates(
         Prune::Dangling
     };
     let current = current_images(state);
-    // An image whose tag has moved to a newer build cannot be pulled again, and `rollback` needs
-    // it.
-    let way_back: BTreeSet<&str> = (state.services.values())
-        .filter(|_| !include_tagged)
-        .filter_map(|service| service.versions.get(&service.rollout.previous?))
-        .flat_map(|spec| spec.container.pins())
-        .flat_map(|pin| pin.ids())
-        .collect();
-    // A second copy only looks dangling if an image of this node has its name.
-    let second_copies = context.images.second_copies();
-    let candidates: BTreeSet<ImageId> = context
-        .images
-        .list()
-        .iter()
-        .filter(|image| {
-            filters.match_labels(&image.config.defaults.labels)
-                && img::created_at(image) <= until
-                && !current.contains(image.id.to_string().as_str())
-                && (include_tagged || !second_copies.contains_key(&image.id))
-                && !way_back.contains(image.id.to_string().as_str())
-        })
-        .map(|image| image.id)
-        .collect();
+    let mut images = context.images.list();
+    images.retain(|image| {
+        filters.match_labels(&image.config.defaults.labels)
+            && img::created_at(image) <= until
+            && !current.contains(image.id.to_string().as_str())
+    });
+    if !include_tagged {
+        // A second copy only looks dangling if an image of this node has its name.
+        let second_copies = context.images.second_copies();
+        images.retain(|image| image.tags.is_empty() && !second_copies.contains_key(&image.id));
+        // An image whose tag has moved to a newer build cannot be pulled again, and `rollback` needs it.
+        let unused = context.puller.peer_images().unused(&images).await;
+        let unused = unused.map_err(|error| EngineError::Unavailable(error.to_string()))?;
+        images = unused.into_iter().map(|unused| unused.image).collect();
+    }
+    let candidates = images.iter().map(|image| image.id).collect();
     Ok((prune, candidates))
 }
 
 /// `POST /images/prune`
 pub(crate) async fn images(context: &Context, request: &ApiRequest) -> ApiResult {
     let state = context.state();
-    let (prune, candidates) = image_candidates(context, &state, request)?;
+    let (prune, candidates) = image_candidates(context, &state, request).await?;
     let used_by = |id: &ImageId| img::used_by(&state, id);
     let pruned = context.images.prune(prune, &candidates, used_by).await?;
     img::publish_removal(context, &pruned.removed);

@@ -36,7 +36,7 @@ use wharfie_sys::tasks;
 use wharfie_sys::time_format;
 use wharfie_volume::Volumes;
 
-use super::delivery::replicate;
+use super::delivery::copies;
 use super::volumes::{self, Quiescence};
 use crate::Context;
 use crate::endpoint::body::{Archive, Json};
@@ -83,7 +83,7 @@ pub(super) fn download(context: Arc<Context>, request: &ApiRequest) -> ApiResult
 /// `GET /x/cluster/backup/omitted?images=`: the data, or else the images, that a backup lacks.
 pub(super) fn omitted(context: &Context, request: &ApiRequest) -> ApiResult<Json<Vec<String>>> {
     if request.params.flag("images") {
-        return Ok(Json(replicate::absent(context)));
+        return Ok(Json(copies::absent(context)));
     }
     Ok(Json(Vec::from_iter(omitted_data(&context.state()))))
 }
@@ -127,7 +127,7 @@ pub(crate) async fn write(
     };
     check_reachable(&state, &volumes)?;
     let images = if contents.images {
-        replicate::gather(context, &state).await
+        copies::gather(context, &state).await
     } else {
         Vec::new()
     };

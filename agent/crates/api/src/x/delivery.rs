@@ -1,12 +1,12 @@
 //! Puts images on the nodes that will need them, and removes them when nothing does.
 
+pub(crate) mod copies;
 pub(super) mod deployment;
 pub(crate) mod gc;
 pub(super) mod nodes;
 pub(super) mod prefetch;
-pub(crate) mod replicate;
 pub(super) mod rollback;
-pub(crate) mod second_copies;
+mod second_copies;
 
 use wharfie_api_types::x::image::{Inventory, InventoryRequest};
 use wharfie_image::Digest;

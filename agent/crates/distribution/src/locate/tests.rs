@@ -86,11 +86,19 @@ fn a_manager_that_has_not_caught_up_lists_no_providers() {
 
 #[test]
 fn a_worker_may_pull_only_its_task_images_and_a_manager_any() {
+    // `b` has the second copy of `x`.
     let state = state("a:manager b:worker c:worker", "b=x");
     let may = |node: &str, image: &str| may_pull(&state, &NodeId::new(node), image);
     assert!(may("a", "x") && may("a", "y"));
     assert!(may("b", "x"));
     assert!(!may("b", "y") && !may("c", "x") && !may("stranger", "x"));
+}
+
+#[test]
+fn a_worker_may_pull_the_copies_that_it_keeps() {
+    let state = state("a:manager b:worker c:worker", "a=x");
+    let may = |node: &str| may_pull(&state, &NodeId::new(node), "x");
+    assert!(may("b") && !may("c"));
 }
 
 #[test]

@@ -77,6 +77,24 @@ async fn remove(images: &Images, image: &Image) {
         .unwrap();
 }
 
+#[tokio::test]
+async fn an_image_is_collected_only_if_all_of_its_names_are_retired() {
+    let root = tempfile::tempdir().unwrap();
+    let images = open(root.path()).await;
+    let id = import(&images, &tar(&files(), 0)).await.id;
+    let names = ["app:1", "app"].map(|name| name.parse::<crate::Reference>().unwrap());
+    for name in ["app:1", "app:latest"] {
+        images
+            .tag(&id.to_string(), &name.parse().unwrap())
+            .await
+            .unwrap();
+    }
+    for retired in 0..=names.len() {
+        images.collect(id, &names[..retired]).await.unwrap();
+        assert_eq!(images.contains(&id), retired < names.len());
+    }
+}
+
 async fn archive_of(images: &Images, image: &Image) -> Vec<u8> {
     fs::read(
         images

@@ -1,6 +1,7 @@
 //! Keeps this node's disk from filling: deduplicates layers, and removes unused images and build cache.
 //!
-//! As with the kubelet, the age of an image counts from when this process first saw it unused.
+//! As with the kubelet, the age of an image counts from when this process first saw it unused. An image that
+//! its stack has retired does not wait for the disk to fill.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,7 +10,8 @@ use std::time::{Duration, Instant};
 use nix::sys::statvfs::statvfs;
 use wharfie_builder::PruneSelection;
 use wharfie_compose::settings::ImageGcSettings;
-use wharfie_image::{ComparedLayers, Image, ImageId};
+use wharfie_distribution::UnusedImage;
+use wharfie_image::{ComparedLayers, ImageId};
 use wharfie_sys::tasks;
 
 use crate::Context;
@@ -84,21 +86,16 @@ async fn collect(
         .await?;
     }
     let (before, now) = (std::mem::take(unused_since), Instant::now());
-    let mut images = Vec::from_iter(unused(context).await?.iter().map(|it| {
-        (
-            before.get(&it.id).copied().unwrap_or(now),
-            it.updated,
-            it.id,
-        )
-    }));
-    images.sort();
-    unused_since.extend(images.iter().map(|(since, _, id)| (*id, *since)));
-    for (since, _, id) in images {
-        let age = now - since;
-        if age > settings.min_age
-            && (settings.max_age.is_some_and(|limit| age >= limit) || excess()? > 0)
-        {
-            remove(context, id).await?;
+    let mut images = unused(context).await?;
+    let since = |unused: &UnusedImage| before.get(&unused.image.id).copied().unwrap_or(now);
+    images.sort_by_key(|unused| (since(unused), unused.image.updated, unused.image.id));
+    unused_since.extend(images.iter().map(|unused| (unused.image.id, since(unused))));
+    for unused in &images {
+        let age = now - since(unused);
+        let is_expired =
+            !unused.retired_as.is_empty() || settings.max_age.is_some_and(|limit| age >= limit);
+        if age > settings.min_age && (is_expired || excess()? > 0) {
+            remove(context, unused).await?;
         }
     }
     Ok(())
@@ -138,17 +135,18 @@ fn used_and_allowed_bytes(context: &Context, percent: u8) -> Result<(u64, u64), 
     Ok((used * disk.fragment_size(), allowed * disk.fragment_size()))
 }
 
-pub(super) async fn unused(context: &Context) -> Result<Vec<Arc<Image>>, EngineError> {
-    context
-        .puller
-        .peer_images()
-        .unused()
-        .await
-        .map_err(|error| EngineError::Unavailable(error.to_string()))
+/// Returns the images that this node may remove on its own, and that nothing in the cluster needs.
+pub(super) async fn unused(context: &Context) -> Result<Vec<UnusedImage>, EngineError> {
+    let images = &context.images;
+    let unused = context.puller.peer_images().unused(&images.list()).await;
+    let mut unused = unused.map_err(|error| EngineError::Unavailable(error.to_string()))?;
+    unused.retain(|unused| images.is_collectable(&unused.image.id, &unused.retired_as));
+    Ok(unused)
 }
 
-pub(super) async fn remove(context: &Context, image: ImageId) -> Result<(), EngineError> {
-    let removed = context.images.collect(image).await?;
+pub(super) async fn remove(context: &Context, unused: &UnusedImage) -> Result<(), EngineError> {
+    let image = unused.image.id;
+    let removed = context.images.collect(image, &unused.retired_as).await?;
     if !removed.is_empty() {
         tracing::info!(%image, "removed an unused image");
         publish_removal(context, &removed);

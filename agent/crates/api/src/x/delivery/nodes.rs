@@ -106,7 +106,8 @@ pub(in crate::x) async fn prune(context: &Context, what: NodePrune) -> Vec<NodeR
 
 /// `GET /x/host/images/usage`
 pub(in crate::x) async fn own_usage(context: &Context) -> Result<NodeDiskUsage, EngineError> {
-    usage_with(context, &gc::unused(context).await?).await
+    let unused = gc::unused(context).await?.into_iter();
+    usage_with(context, &Vec::from_iter(unused.map(|unused| unused.image))).await
 }
 
 async fn usage_with(
@@ -139,9 +140,9 @@ pub(in crate::x) async fn prune_own(
         return Ok(context.builder.prune(&PruneSelection::default()).await?);
     }
     let before = context.images.layer_bytes();
-    for image in gc::unused(context).await? {
-        if image.tags.is_empty() || what == NodePrune::UnusedImages {
-            gc::remove(context, image.id).await?;
+    for unused in gc::unused(context).await? {
+        if unused.image.tags.is_empty() || what == NodePrune::UnusedImages {
+            gc::remove(context, &unused).await?;
         }
     }
     Ok(before.saturating_sub(context.images.layer_bytes()))

@@ -6,58 +6,23 @@
 //! the owner does not answer ────► keep it: it may be the last copy
 //! ```
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use scheduler::state::State;
 use wharfie_compose::settings::ImageGcSettings;
 use wharfie_image::{ImageId, OwnImage, SecondCopy};
 use wharfie_model::id::NodeId;
-use wharfie_model::node::{Node, NodeStatus, Role};
+use wharfie_model::node::{Node, NodeStatus};
 
 use super::gc;
 use crate::Context;
 use crate::error::{EngineError, bad_request};
 
-const INTERVAL: Duration = Duration::from_secs(20);
 /// Most builds are soon deployed, or replaced by the next one.
 const MIN_AGE: Duration = Duration::from_secs(60);
 
-/// Runs for the lifetime of the node, and acts while it is a manager of a cluster.
-pub async fn keep_second_copies(context: Arc<Context>, settings: ImageGcSettings) {
-    let is_cluster = |state: &Arc<State>| state.nodes.len() > 1;
-    let mut last_errors = BTreeMap::new();
-    while context.watch().wait_for(is_cluster).await.is_ok() {
-        tokio::time::sleep(INTERVAL).await;
-        let (state, copies) = (context.state(), context.images.second_copies());
-        let logged = std::mem::take(&mut last_errors);
-        for node in state.nodes.values() {
-            let is_keeper = node.is_builder() && keeper(&state, &node.id) == Some(&context.node);
-            if (is_keeper || copies.values().any(|copy| copy.owner == node.id))
-                && let Err(error) = follow(&context, settings, node, is_keeper).await
-            {
-                let error = error.to_string();
-                if logged.get(&node.id) != Some(&error) {
-                    let node = node.name();
-                    tracing::warn!(%error, node, "cannot update the second copies of a node's images");
-                }
-                last_errors.insert(node.id.clone(), error);
-            }
-        }
-    }
-}
-
-/// Returns the ready manager that follows a node, in the order of their IDs.
-fn keeper<'a>(state: &'a State, owner: &NodeId) -> Option<&'a NodeId> {
-    let others = state.nodes.values().filter(|node| {
-        node.role == Role::Manager && node.status == NodeStatus::Ready && node.id != *owner
-    });
-    let ids = others.map(|node| &node.id);
-    ids.min_by_key(|id| (*id < owner, *id))
-}
-
-async fn follow(
+/// Compares this manager's copies with a node's images. Only the node's keeper makes new ones.
+pub(super) async fn follow(
     context: &Context,
     settings: ImageGcSettings,
     node: &Node,
@@ -122,9 +87,9 @@ async fn release(context: &Context, copies: BTreeSet<ImageId>) -> Result<(), Eng
     for id in &copies {
         context.images.release_second_copy(*id).await?;
     }
-    for image in gc::unused(context).await? {
-        if copies.contains(&image.id) {
-            gc::remove(context, image.id).await?;
+    for unused in gc::unused(context).await? {
+        if copies.contains(&unused.image.id) {
+            gc::remove(context, &unused).await?;
         }
     }
     Ok(())

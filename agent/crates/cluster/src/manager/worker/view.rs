@@ -121,6 +121,7 @@ fn stack(name: &str) -> StackRecord {
         removal: None,
         logins: BTreeMap::new(),
         images: BTreeMap::new(),
+        retired_images: Vec::new(),
         created_at: Timestamp::EPOCH,
         updated_at: Timestamp::EPOCH,
     }
