@@ -57,7 +57,7 @@ impl Availability {
                 .push("no node meets its placement constraints".to_owned());
         }
         for number in slots {
-            let task = || slot::current(state, service, number);
+            let task = || slot::owner(state, service, number);
             if restarted.contains(&number)
                 && let Some(cause) = task().and_then(|task| crash_loop::of(state, task, now))
             {
@@ -157,7 +157,7 @@ fn is_long_running(state: &State, service: &Service, slots: &BTreeSet<u32>) -> b
         || !spec.container.ports.is_empty()
         || spec.container.healthcheck.is_some();
     let has_completed = |slot: &u32| {
-        slot::current(state, service, *slot).is_some_and(|task| {
+        slot::owner(state, service, *slot).is_some_and(|task| {
             task.status.state == TaskState::Complete && restart::is_final(state, task)
         })
     };

@@ -89,6 +89,7 @@ fn round(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Option<Timestamp>
     let next_restart = rolling_restart::pass(draft);
     restart::pass(draft);
     stop::pass(draft);
+    let next_handover = slot::pass(draft);
     let open = gate::pass(draft);
     let open = allocate::pass(draft, open);
     place::pass(draft, open);
@@ -104,6 +105,7 @@ fn round(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Option<Timestamp>
         next_verdict,
         next_step,
         next_restart,
+        next_handover,
         next_evaluation,
     ]
     .into_iter()

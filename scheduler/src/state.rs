@@ -40,6 +40,7 @@ use wharfie_model::network::Network;
 use wharfie_model::node::{Node, NodeState};
 use wharfie_model::plugin::Plugin;
 use wharfie_model::service::{Service, ServiceSpec};
+use wharfie_model::slot::Slot;
 use wharfie_model::source::Source;
 use wharfie_model::stack::StackRecord;
 use wharfie_model::task::{Task, TaskState, TaskStatus};
@@ -96,6 +97,8 @@ pub struct State {
     #[serde(skip_serializing_if = "Table::is_empty")]
     pub sources: Table<String, Source>,
     pub services: Table<ServiceId, Service>,
+    /// By service and number.
+    slots: SharedMap<ServiceId, Table<u32, Slot>>,
     pub tasks: Table<TaskId, Task>,
     /// Only for services that have former tasks.
     pub task_histories: Table<ServiceId, TaskHistory>,
@@ -306,6 +309,16 @@ impl State {
         stack.is_some_and(|stack| self.index.has_network_sidecars(stack, &service.spec.name))
     }
 
+    pub fn slot(&self, service: &ServiceId, number: u32) -> Option<&Arc<Slot>> {
+        self.slots.get(service)?.get(&number)
+    }
+
+    /// Returns a service's slots, in the order of their numbers.
+    pub fn slots_of(&self, service: &ServiceId) -> impl Iterator<Item = &Arc<Slot>> {
+        let slots = self.slots.get(service);
+        slots.into_iter().flat_map(|slots| slots.values())
+    }
+
     /// Returns the last task of each of a service's slots. A slot whose containers are all being
     /// removed still has its last task.
     pub fn slots(&self, id: &ServiceId) -> &Table<u32, Task> {
@@ -325,6 +338,9 @@ impl State {
         let services = std::mem::take(&mut self.services);
         for service in services.values() {
             self.set_service(service);
+        }
+        for slot in self.slots.values().flat_map(|slots| slots.values()) {
+            self.index.set_slot(&slot.service, None, Some(slot));
         }
         let created = self.tasks_created;
         let mut tasks = std::mem::take(&mut self.tasks);
@@ -401,6 +417,17 @@ impl State {
             Change::SetNetwork(row) => {
                 let before = self.networks.insert(row.id.clone(), row.clone());
                 self.index.set_network(before.as_deref(), Some(row));
+            }
+            Change::SetSlot(row) => {
+                let slots = self.slots.get_or_default(&row.service);
+                let before = slots.insert(row.number, row.clone());
+                self.index
+                    .set_slot(&row.service, before.as_deref(), Some(row));
+            }
+            Change::RemoveSlot(service, number) => {
+                let slots = self.slots.get_mut(service);
+                let before = slots.and_then(|slots| slots.remove(number));
+                self.index.set_slot(service, before.as_deref(), None);
             }
             Change::RemoveNetwork(id) => {
                 let before = self.networks.remove(id);
@@ -499,6 +526,7 @@ impl State {
         if let Some(service) = self.services.remove(id) {
             self.index.remove_service(&service);
         }
+        self.slots.remove(id);
         self.task_histories.remove(id);
     }
 

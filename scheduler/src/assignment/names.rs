@@ -383,7 +383,7 @@ fn container_names(
 ) -> Vec<String> {
     let mut names = vec![task.container.short().to_owned()];
     // After a failed update, two containers share a name. It refers to the serving container.
-    let has_name = slot::current(state, service, task.slot).is_none_or(|current| {
+    let has_name = slot::owner(state, service, task.slot).is_none_or(|current| {
         current.container == task.container || current.status.state != TaskState::Running
     });
     if has_name {

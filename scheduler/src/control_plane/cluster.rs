@@ -599,13 +599,7 @@ fn remove_node(draft: &mut Draft<'_>, node: &Node) -> Reply {
     let held: BTreeSet<String> = held.iter().map(Data::key).collect();
     let mut lost = loss::lost(draft.state());
     lost.retain(|data| held.contains(&data.key()));
-    let tasks = draft.state().node_tasks(&node.id);
-    let mut containers: Vec<_> = tasks.map(|task| task.container.clone()).collect();
-    containers.sort_unstable();
-    containers.dedup();
-    for container in containers {
-        draft.push(Change::ForgetContainer(container));
-    }
+    crate::reconcile::nodes::forget_containers(draft, &node.id);
     draft.push(Change::RemoveNode(node.id.clone()));
     Reply::NodeRemoved {
         id: node.id.clone(),

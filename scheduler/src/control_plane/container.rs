@@ -25,8 +25,8 @@ use super::deploy::ports_are_free;
 use super::{replacement, resource, services};
 use crate::assignment::interfaces;
 use crate::control_plane::error::CommandError;
+use crate::reconcile::allocate;
 use crate::reconcile::slot::{self, RerunCause};
-use crate::reconcile::{allocate, rollout};
 use crate::state::{Change, Draft, State};
 
 /// The only slot of a standalone container.
@@ -97,12 +97,12 @@ pub(super) fn create(
     };
     replacement::check(draft.state(), &service, node.as_ref())?;
     draft.push(Change::SetService(Arc::new(service.clone())));
-    let mut task = slot::make(draft, &service, SLOT, DesiredState::Ready, None, None);
+    let task = Task {
+        desired: DesiredState::Ready,
+        ..slot::new_container(draft, &service, SLOT, None, node.as_ref())
+    };
     let id = task.container.clone();
-    if node.is_some() {
-        task.node = node;
-        draft.set_task(task);
-    }
+    slot::fill(draft, task);
     Ok(Reply::ContainerCreated { id, name })
 }
 
@@ -311,7 +311,6 @@ fn check_links(state: &State, service: &Service) -> Result<(), CommandError> {
 }
 
 pub(super) fn start(draft: &mut Draft<'_>, id: &ContainerId) -> Result<Reply, CommandError> {
-    pause_stalled_update(draft, id)?;
     let task = ignore_dependencies(draft, id)?;
     if services::is_up(&task) {
         return Ok(Reply::Done);
@@ -323,7 +322,7 @@ pub(super) fn start(draft: &mut Draft<'_>, id: &ContainerId) -> Result<Reply, Co
     }
     attach_networks(draft, &task)?;
     services::clear_stopped(draft, &task);
-    if slot::has_ended_or_is_stopping(&task) {
+    if slot::has_ended_or_is_stopping(&task) && slot::may_run_again(draft.state(), &task) {
         let cause = RerunCause::User(WaitsFor::Nothing);
         slot::rerun(
             draft,
@@ -334,17 +333,6 @@ pub(super) fn start(draft: &mut Draft<'_>, id: &ContainerId) -> Result<Reply, Co
         );
     }
     Ok(Reply::Done)
-}
-
-/// Pauses an update that is waiting for a node for the container's successor, since the old
-/// container cannot run again meanwhile.
-fn pause_stalled_update(draft: &mut Draft<'_>, id: &ContainerId) -> Result<(), CommandError> {
-    let task = find(draft.state(), id)?;
-    let service = draft.state().service_of(&task).cloned();
-    if let Some(service) = service.filter(|service| service.version != task.version) {
-        rollout::pause_if_stalled(draft, &service);
-    }
-    Ok(())
 }
 
 /// Returns a container's latest run, which from now on waits for no dependencies: as in Docker, a
@@ -407,7 +395,6 @@ pub(super) fn restart(
     id: &ContainerId,
     request: &StopRequest,
 ) -> Result<Reply, CommandError> {
-    pause_stalled_update(draft, id)?;
     let task = ignore_dependencies(draft, id)?;
     let mut request = request.clone();
     if let Some(service) = draft.state().service_of(&task) {
@@ -431,17 +418,6 @@ pub(super) fn remove(
         return Err(CommandError::ContainerRunning {
             name: task.name.clone(),
         });
-    }
-    // A leftover container would keep the next container from taking the name.
-    let state = draft.state();
-    let is_left_over = |other: &&Arc<Task>| {
-        other.slot == task.slot
-            && other.id != task.id
-            && slot::is_unprepared_successor(state, other)
-    };
-    let successors = state.service_tasks(&task.service).filter(is_left_over);
-    for other in successors.cloned().collect::<Vec<_>>() {
-        draft.desire(&other, DesiredState::Remove, Some(&StopRequest::default()));
     }
     let is_killed = running == RunningContainers::Kill && is_active_replica(draft.state(), &task);
     services::remove_task(draft, &task, running, volumes);

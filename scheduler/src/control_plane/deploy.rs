@@ -118,11 +118,6 @@ pub(super) fn deploy_because(
         takeover::take_over(draft, &stack, &selected, options)?;
     }
     check::check(draft.state(), &stack, &selected, options)?;
-    for name in &selected {
-        if let Some(service) = draft.state().service_named(&stack.name, name).cloned() {
-            rollout::pause_if_stalled(draft, &service);
-        }
-    }
     record_stack(draft, &stack, options, cause);
     let used = if options.all_resources {
         check::Used::all(&stack)
@@ -729,6 +724,9 @@ fn set_service(
         let version = service.version;
         draft.set_task(Task { version, ..task });
     }
+    if old.is_asleep() && replace && options.start == Start::Now {
+        autoscale::start_previous_version(draft, &old, &service);
+    }
     // As in a slot that `up` fills, the number of canaries stays the same.
     let baseline =
         (service.rollout.previous).filter(|_| !replace && service.open_canary().is_some());
@@ -983,15 +981,8 @@ fn slots_to_create(state: &State, service: &Service, replace: bool, start: Start
 }
 
 fn create_slots(draft: &mut Draft<'_>, service: &Service, slots: &BTreeSet<u32>, version: u64) {
-    let layout = slot::layout(draft.state(), service);
-    for slot in slots {
-        let predecessor = slot::last(draft.state(), service, *slot).cloned();
-        let node = layout.get(slot).and_then(Option::as_ref);
-        let desired = DesiredState::Ready;
-        let made = slot::make(draft, service, *slot, desired, predecessor.as_deref(), node);
-        if made.version != version {
-            draft.set_task(Task { version, ..made });
-        }
+    for number in slots {
+        slot::create(draft, service, *number, version);
     }
 }
 

@@ -82,9 +82,7 @@ fn restart(draft: &mut Draft<'_>, task: &Task) {
     if task.desired >= DesiredState::Shutdown {
         return;
     }
-    let state = draft.state();
-    let runs_again =
-        (state.service_of(task)).is_some_and(|service| slot::may_run_again(state, service, task));
+    let runs_again = slot::may_run_again(draft.state(), task);
     draft.desire(task, DesiredState::Shutdown, Some(&StopRequest::default()));
     if runs_again {
         let cause = RerunCause::User(WaitsFor::UnfailedDependencies);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use wharfie_model::autoscale::ScalingCause;
 use wharfie_model::deployment::DeploymentCause;
 use wharfie_model::pre_start;
-use wharfie_model::service::ServiceMode;
+use wharfie_model::service::{Service, ServiceMode};
 use wharfie_model::task::StopRequest;
 
 use super::command::Reply;
@@ -14,7 +14,6 @@ use super::deploy::{self, autoscale, steps};
 use super::error::CommandError;
 use super::history::{self, HistoryEntry};
 use super::services::{self, RerunScope};
-use crate::reconcile::rollout;
 use crate::state::{Change, Draft};
 
 /// Wakes the named services that are asleep.
@@ -47,8 +46,7 @@ pub(super) fn scale(
                 service: service.spec.name.clone(),
             });
         };
-        let service = rollout::pause_if_stalled(draft, &service);
-        let mut scaled = service.clone();
+        let mut scaled = Service::clone(&service);
         if let Some((settings, _)) = service.spec.autoscaled().filter(|(_, it)| *it != replicas) {
             autoscale::check_range(&service.spec.name, &settings, replicas)?;
             let reason = autoscale::SCALED_BY_USER.to_owned();
@@ -59,7 +57,7 @@ pub(super) fn scale(
         scaled.versions.insert(scaled.version, scaled.spec.clone());
         scaled.keep_scale();
         scaled.clear_stopped_slots();
-        if scaled != service {
+        if scaled != *service {
             scaled.stop = StopRequest::default();
             scaled.mark_updated(draft.now);
             draft.push(Change::SetService(Arc::new(scaled)));

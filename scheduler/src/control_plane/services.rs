@@ -287,7 +287,6 @@ pub(super) fn start(
         graph.with_dependencies(first_starts.map(|service| service.spec.name.as_str()));
     for service in services {
         ports_are_free(draft.state(), &service)?;
-        let service = rollout::pause_if_stalled(draft, &service);
         let named = chosen.iter().any(|chosen| chosen.id == service.id);
         let existing: BTreeSet<u32> = tasks(draft.state(), &service)
             .iter()
@@ -322,16 +321,15 @@ pub(super) fn start(
         } else {
             RerunScope::ExceptOneShots
         };
-        resume_migration(draft, &service, scope);
+        resume_migration(draft, &service);
         rerun_ended(draft, &service, scope);
     }
     Ok(Reply::Done)
 }
 
 /// Resumes the paused update of a migration that is retried, so that another failure fails the
-/// command, and its dependents wait for the run. With [`RerunScope::Ended`], this includes an update
-/// that has no new container yet.
-fn resume_migration(draft: &mut Draft<'_>, service: &Service, scope: RerunScope) {
+/// command, and its dependents wait for the run.
+fn resume_migration(draft: &mut Draft<'_>, service: &Service) {
     let state = draft.state();
     // If no version has ever completed, the failed container is the only one.
     let has_only_failed = service.rollout.is_paused()
@@ -347,7 +345,6 @@ fn resume_migration(draft: &mut Draft<'_>, service: &Service, scope: RerunScope)
     }
     let due: BTreeSet<u32> = slot::last_tasks(state, service)
         .filter(|task| slot::has_ended_or_is_stopping(task))
-        .filter(|task| task.version == service.version || scope == RerunScope::Ended)
         .map(|task| task.slot)
         .collect();
     if due.is_empty() {
@@ -394,18 +391,37 @@ pub(super) fn rerun_ended(draft: &mut Draft<'_>, service: &Service, scope: Rerun
             && task.desired == DesiredState::Shutdown
             && !slot::runs_once(draft.state(), service)
     };
+    let is_irreplaceable = |task: &Task| {
+        let successor = slot::successor(draft.state(), service, task.slot);
+        successor.is_some_and(|new| slot::is_refused(new))
+            && !slot::runs_once(draft.state(), service)
+    };
     let runs_completed = || {
         service.spec.pre_start_of.is_none()
             && (scope == RerunScope::Ended || !slot::runs_once(draft.state(), service))
     };
     // The caller may have changed the row.
     let row = draft.state().service(&service.id);
-    let ended: Vec<Arc<Task>> = current_containers(draft.state(), service)
+    let mut containers = current_containers(draft.state(), service);
+    if !has_ended {
+        let successors = slot::last_tasks(draft.state(), service);
+        let successors: Vec<_> = successors
+            .filter(|task| !containers.contains(task))
+            .cloned()
+            .collect();
+        containers.extend(successors);
+    }
+    let ended: Vec<Arc<Task>> = containers
         .iter()
         .filter(|task| row.is_some_and(|row| !row.stopped_slots.contains(&task.slot)))
-        .map(|task| unreplaced(draft.state(), service, task).unwrap_or(task))
+        .filter(|task| slot::may_run_again(draft.state(), task))
         .filter(|task| slot::has_ended_or_is_stopping(task))
-        .filter(|task| task.version == service.version || has_ended || is_baseline(task))
+        .filter(|task| {
+            task.version == service.version
+                || has_ended
+                || is_baseline(task)
+                || is_irreplaceable(task)
+        })
         .filter(|task| task.status.state != TaskState::Complete || runs_completed())
         .cloned()
         .collect();
@@ -415,25 +431,6 @@ pub(super) fn rerun_ended(draft: &mut Draft<'_>, service: &Service, scope: Rerun
     skip_backoff(draft, service);
 }
 
-/// After a revert to the previous version, returns the container that `new`, which never reached a
-/// node, was meant to replace.
-fn unreplaced<'a>(state: &'a State, service: &Service, new: &Task) -> Option<&'a Arc<Task>> {
-    // A container of a version in between must be replaced in an orderly way.
-    let serves = |other: &Arc<Task>| {
-        other.slot == new.slot
-            && other.version != service.version
-            && slot::takes_requests(state, other)
-    };
-    if new.version == service.version
-        || !slot::is_held_back(new)
-        || state.service_tasks(&service.id).any(serves)
-    {
-        return None;
-    }
-    let mut tasks = state.service_tasks(&service.id);
-    tasks.rfind(|old| old.slot == new.slot && old.version == service.version)
-}
-
 /// Retries failed containers immediately, skipping their restart backoff: the user may have fixed
 /// the cause and is waiting for the result.
 fn skip_backoff(draft: &mut Draft<'_>, service: &Service) {
@@ -441,7 +438,7 @@ fn skip_backoff(draft: &mut Draft<'_>, service: &Service) {
     let waits =
         |task: &&Arc<Task>| task.start_after > draft.now && !task.status.state.is_terminal();
     let waiting: Vec<Arc<Task>> = (state.service_tasks(&service.id))
-        .filter(|task| waits(task) && slot::may_run_again(state, service, task))
+        .filter(|task| waits(task) && slot::may_run_again(state, task))
         .cloned()
         .collect();
     for task in waiting {
@@ -490,7 +487,7 @@ pub(super) fn restart(
                 container::restart(draft, &container, &request)?;
             }
             None => {
-                resume_migration(draft, &service, RerunScope::Ended);
+                resume_migration(draft, &service);
                 // As in Docker Compose, only a dependency with `restart: true` is waited for.
                 let mut dependencies = service.spec.depends_on.iter();
                 let waits_for =
@@ -520,7 +517,6 @@ fn restart_service(
         drain: Some(service.drain_timeout()),
         ..request.clone()
     };
-    let service = &rollout::pause_if_stalled(draft, service);
     let withdrawn = slot::withdrawn(draft.state(), service);
     update(draft, service, |service| {
         service.resume_slots(withdrawn.clone())
@@ -535,8 +531,7 @@ fn restart_service(
             }
         });
     }
-    // A stopped container starts in this step: a container kept by a failed update is identified by
-    // its stopped slot.
+    // A stopped container has no clients, so it need not wait for its turn.
     let (now, later): (Vec<_>, Vec<_>) = (tasks.into_iter())
         .partition(|task| service.is_job() || service.stopped_slots.contains(&task.slot));
     for task in &now {
@@ -705,9 +700,9 @@ fn last_runs(state: &State, service: &Service) -> Vec<Arc<Task>> {
 
 /// Returns the container of each slot that user commands apply to.
 fn current_containers(state: &State, service: &Service) -> Vec<Arc<Task>> {
-    let slots = state.slots(&service.id).keys();
+    let slots = state.slots_of(&service.id);
     slots
-        .filter_map(|slot| slot::for_command(state, service, *slot).cloned())
+        .filter_map(|row| slot::for_command(state, service, row.number).cloned())
         .collect()
 }
 
@@ -731,11 +726,13 @@ pub(super) fn remove_task(
         remove_volumes: volumes != Volumes::Keep,
         ..StopRequest::default()
     };
-    let is_other = |other: &Arc<Task>| {
-        other.slot == task.slot && other.container != task.container && is_up(other)
-    };
-    let has_other = draft.state().service_tasks(&task.service).any(is_other);
-    let service = draft.state().service_of(task).cloned();
+    let state = draft.state();
+    let service = state.service_of(task).cloned();
+    let successor = service
+        .as_ref()
+        .and_then(|service| slot::successor(state, service, task.slot));
+    let has_other =
+        !slot::is_owner(state, task) || successor.is_some_and(|successor| is_up(successor));
     // The container of a former run will not be replaced anyway.
     let is_former = |service: &Service| {
         service.is_scheduled() && !slot::is_wanted(draft.state(), service, task.slot)

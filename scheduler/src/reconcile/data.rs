@@ -16,7 +16,6 @@
 //! empty replacement automatically: they wait until a user restores, adopts or discards the data.
 
 pub(crate) mod abandoned;
-pub(crate) mod anonymous;
 pub mod awaited;
 pub mod bind_backups;
 pub mod devices;

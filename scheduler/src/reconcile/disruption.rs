@@ -146,6 +146,9 @@ impl<'a> Budget<'a> {
             let node = task.node.as_ref().and_then(|id| state.nodes.get(id));
             slot::takes_requests(state, task)
                 && !service.stopped_slots.contains(&task.slot)
+                && state
+                    .slot(&service.id, task.slot)
+                    .is_none_or(|row| row.holds.is_empty())
                 && node.is_some_and(|node| {
                     node.state() == NodeState::Ready
                         && !node.health.is_shutting_down()

@@ -568,11 +568,10 @@ fn check_dependency(
             slot::last(state, service, slot)
         } else if service.rollout.has_ended() {
             // After a failed update, this may be one of an older version.
-            slot::current(state, service, slot)
+            slot::owner(state, service, slot)
         } else {
             slot::last(state, service, slot).filter(|task| task.version == service.version)
         };
-        let task = task.filter(|task| task.desired != DesiredState::Remove);
         let gate = match task {
             Some(task)
                 if needs_last_run && task.version != service.version && needs_new_version() =>

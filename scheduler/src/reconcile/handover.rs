@@ -41,7 +41,7 @@ fn is_moving(state: &State, task: &Task) -> bool {
     let Some(service) = state.service_of(task).filter(|_| slot::is_live(task)) else {
         return false;
     };
-    let has_successor = (state.slots(&service.id).get(&task.slot))
+    let has_successor = slot::last(state, service, task.slot)
         .is_some_and(|last| last.node != task.node && slot::is_live(last));
     task.desired > DesiredState::Running
         || has_successor

@@ -13,41 +13,39 @@
 //! Other containers of a drained node move as the update configuration says: see
 //! [`rollout`](super::rollout).
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use wharfie_model::id::NodeId;
 use wharfie_model::node::{Availability, Node, NodeStatus};
-use wharfie_model::rollout::RolloutPhase;
 use wharfie_model::service::Service;
-use wharfie_model::task::{DesiredState, StopRequest, Task, TaskState, TaskStatus, WaitsFor};
+use wharfie_model::slot::Hold;
+use wharfie_model::task::{DesiredState, StopRequest, Task, TaskState, TaskStatus};
 
 use super::allocate::lease;
-use super::slot::{self, RerunCause};
-use super::{data, disruption, fencing, place, stop};
+use super::{data, disruption, fencing, place, restart, slot};
 use crate::state::{Change, Draft, State, is_on_node};
 
 pub(super) fn pass(draft: &mut Draft<'_>) {
     data::shared::release_nodes(draft);
     data::shared::skip_down_nodes(draft);
+    slot::release_holds(draft, |state, hold, owner| {
+        *hold == Hold::Drain && !owner.is_some_and(|owner| waits_for_node(state, owner))
+    });
     let unavailable: Vec<NodeId> = draft.state().unavailable_nodes().cloned().collect();
     for id in unavailable {
         let tasks: Vec<Arc<Task>> = draft.state().node_tasks(&id).cloned().collect();
         match draft.state().nodes.get(&id).cloned() {
             // The node was removed, and its containers with it.
             None => {
-                for task in tasks {
-                    make_way(draft, &task);
-                    draft.push(Change::ForgetContainer(task.container.clone()));
-                }
+                forget_containers(draft, &id);
             }
             Some(node) if node.status == NodeStatus::Down => {
                 for task in tasks {
                     replace_lost(draft, &node, &task);
                 }
             }
-            Some(node) if node.availability == Availability::Drain => {
-                stop_bound(draft, &node, tasks)
-            }
+            Some(node) if node.availability == Availability::Drain => hold_bound(draft, tasks),
             // The node is shutting down, and stops its remaining containers itself.
             Some(_) => {}
         }
@@ -86,7 +84,7 @@ fn replace_lost(draft: &mut Draft<'_>, node: &Node, task: &Task) {
 
 /// Gives up a container on a node that is down. The node removes it when it returns.
 pub(crate) fn abandon(draft: &mut Draft<'_>, node: &Node, task: &Task) {
-    make_way(draft, task);
+    slot::replace_lost(draft, task);
     if !is_on_node(task) {
         draft.push(Change::RemoveTask(task.id.clone()));
     }
@@ -134,53 +132,40 @@ fn holds_up_its_slot(state: &State, service: &Service, task: &Task) -> bool {
             || state.service_tasks(&service.id).any(is_successor))
 }
 
-/// Empties the slot of a lost container that a failed update had kept. An update in progress may
-/// still fail, so it records the loss.
-fn make_way(draft: &mut Draft<'_>, task: &Task) {
-    let Some(service) = draft.state().service_of(task).cloned() else {
-        return;
-    };
-    if slot::is_kept(draft.state(), &service, task) {
-        slot::make_way(draft, &service, task.slot);
-    } else if service.rollout.phase == RolloutPhase::Updating
-        && task.version != service.version
-        && task.desired == DesiredState::Running
-    {
-        let mut changed = Service::clone(&service);
-        changed.rollout.lost_slots.insert(task.slot);
-        draft.push(Change::SetService(Arc::new(changed)));
-    }
-}
-
-/// Stops the containers that cannot leave the drained node.
-fn stop_bound(draft: &mut Draft<'_>, node: &Node, tasks: Vec<Arc<Task>>) {
-    let reason = format!("node {} is drained", node.name());
-    let mut live = Vec::new();
-    for task in tasks {
-        let state = draft.state();
-        let Some(service) = (state.service_of(&task)).filter(|it| waits_for_node(state, it, &task))
-        else {
-            continue;
-        };
-        let is_last = slot::last(state, service, task.slot).is_some_and(|last| last.id == task.id);
-        let would_repeat = slot::has_run(&task) && slot::must_not_repeat(state, &task);
-        if slot::is_live(&task) {
-            live.push(task);
-        } else if is_last && task.status.state == TaskState::Shutdown && !would_repeat {
-            let cause = RerunCause::User(WaitsFor::UnfailedDependencies);
-            slot::rerun(draft, &task, DesiredState::Running, cause, &reason);
+/// Forgets the containers of a node that is removed, and replaces those that were meant to run.
+pub(crate) fn forget_containers(draft: &mut Draft<'_>, node: &NodeId) {
+    let state = draft.state();
+    let tasks = state
+        .node_tasks(node)
+        .filter(|task| slot::is_latest_run(state, task));
+    for task in tasks.cloned().collect::<Vec<_>>() {
+        if !restart::is_final(draft.state(), &task) {
+            slot::replace_lost(draft, &task);
         }
     }
-    let live = disruption::admitted(draft, live);
-    stop::suspend_in_order(draft, &live, &reason);
+    let tasks = draft.state().node_tasks(node);
+    let containers: BTreeSet<_> = tasks.map(|task| task.container.clone()).collect();
+    for container in containers {
+        draft.push(Change::ForgetContainer(container));
+    }
 }
 
-/// Returns whether a container runs again when its drained node is active.
-fn waits_for_node(state: &State, service: &Service, task: &Task) -> bool {
-    service.removal.is_none()
-        && (task.version == service.version
-            || service.rollout.has_ended()
-            || slot::may_run_again(state, service, task))
+/// Holds the containers that cannot leave a drained node, as far as the budget allows.
+fn hold_bound(draft: &mut Draft<'_>, mut tasks: Vec<Arc<Task>>) {
+    tasks.retain(|task| !task.status.state.is_terminal() && waits_for_node(draft.state(), task));
+    for task in disruption::admitted(draft, tasks) {
+        slot::hold(draft, &task, Hold::Drain);
+    }
+}
+
+/// Returns whether a container is on a drained node, and runs again when that is active.
+fn waits_for_node(state: &State, task: &Task) -> bool {
+    let node = task.node.as_ref().and_then(|node| state.nodes.get(node));
+    let Some((node, service)) = node.zip(state.service_of(task)) else {
+        return false;
+    };
+    node.availability == Availability::Drain
+        && service.removal.is_none()
         && !service.stopped_slots.contains(&task.slot)
         && (!service.is_on_each_node() || data::keeps_anonymous_volumes(service, task))
         && !service.is_standalone()

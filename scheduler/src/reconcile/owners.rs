@@ -36,7 +36,7 @@ pub(crate) fn container(
         completed
     } else if owner.rollout.has_ended() {
         // After a failed update, use the container that is still serving.
-        slot::current(state, owner, last.slot)
+        slot::owner(state, owner, last.slot)
     } else if sharer.is_some_and(|sharer| joins_early(state, owner, last, sharer)) {
         None
     } else {
@@ -128,19 +128,18 @@ fn counterpart<'a>(
     node: Option<&NodeId>,
 ) -> Option<&'a Arc<Task>> {
     let slots = state.slots(&owner.id);
-    node.and_then(|node| slots.values().find(|it| it.node.as_ref() == Some(node)))
+    let task = node
+        .and_then(|node| slots.values().find(|task| task.node.as_ref() == Some(node)))
         .or_else(|| slots.get(&slot))
-        .or_else(|| slots.values().next())
+        .or_else(|| slots.values().next())?;
+    slot::last(state, owner, task.slot).or(Some(task))
 }
 
 /// Returns the container of another version that keeps running until `last` is accepted.
 fn still_running<'a>(state: &'a State, last: &Task) -> Option<&'a Arc<Task>> {
-    state.service_tasks(&last.service).find(|old| {
-        old.slot == last.slot
-            && old.version != last.version
-            && old.desired == DesiredState::Running
-            && old.status.state == TaskState::Running
-    })
+    let old = slot::owner_of(state, state.slot(&last.service, last.slot)?)?;
+    let runs = old.desired == DesiredState::Running && !old.status.state.is_terminal();
+    (runs && old.version != last.version).then_some(old)
 }
 
 /// Returns the completed migration whose volumes an older sharer keeps until `last` has completed.

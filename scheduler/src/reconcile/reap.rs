@@ -1,31 +1,22 @@
-//! Removes containers that were replaced or have exited permanently, and unused resources.
-//!
-//! An exited container of the current version is kept, as in `docker ps -a`; a replaced one is
-//! removed as soon as its successor no longer needs it.
+//! Removes services, stacks, networks and volumes that are no longer used.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use wharfie_model::copies::Copies;
 use wharfie_model::dependency;
 use wharfie_model::deployment::Deployment;
-use wharfie_model::id::{NetworkId, ServiceId};
+use wharfie_model::id::NetworkId;
 use wharfie_model::network::Network;
-use wharfie_model::rollout::RolloutPhase;
-use wharfie_model::service::{
-    AnonymousVolumes, RestartCondition, Service, ServiceMode, UpdateOrder,
-};
+use wharfie_model::service::{Service, ServiceMode};
 use wharfie_model::stack::{StackRecord, StackRemoval};
-use wharfie_model::task::{DesiredState, Fault, StopRequest, Task, TaskState};
+use wharfie_model::task::{Fault, StopRequest, Task};
 
 use super::allocate::lease;
-use super::data::{self, anonymous, host_paths};
-use super::{network_users, own_volumes, restart, rollout, slot, stop};
+use super::data::host_paths;
+use super::{network_users, own_volumes, restart, slot, stop};
 use crate::control_plane::history;
-use crate::state::{Change, Draft, State, is_on_node};
-
-/// Number of tasks kept per container: the last one and the one before.
-const KEPT_RUNS: usize = 2;
+use crate::state::{Change, Draft, State};
 
 pub(super) fn pass(draft: &mut Draft<'_>) {
     runs(draft);
@@ -36,142 +27,15 @@ pub(super) fn pass(draft: &mut Draft<'_>) {
     anonymous_volumes(draft);
 }
 
-/// Fast check of the usual case: one live container in each slot.
-fn is_clean(state: &State, service: &ServiceId) -> bool {
-    let mut last = 0;
-    state.service_tasks(service).all(|task| {
-        let next = task.slot > last;
-        last = task.slot;
-        next && task.desired <= DesiredState::Running && !task.status.state.is_terminal()
-    })
-}
-
-/// Marks ended tasks, drops old ones, and removes replaced containers.
+/// Tidies up after the passes that follow [`slot::pass`].
 fn runs(draft: &mut Draft<'_>) {
-    let state = draft.state();
-    let mut by_slot: BTreeMap<(ServiceId, u32), Vec<Arc<Task>>> = BTreeMap::new();
-    let unsettled = state.unsettled_services().map(|service| &service.id);
-    for service in unsettled.filter(|id| !is_clean(state, id)) {
-        for task in state.service_tasks(service) {
-            let slot = (service.clone(), task.slot);
-            by_slot.entry(slot).or_default().push(task.clone());
-        }
-    }
-    for tasks in by_slot.values() {
-        let Some((last, before)) = tasks.split_last() else {
-            continue;
-        };
-        settle(draft, last);
-        if before.is_empty() {
-            continue;
-        }
-        for task in before {
-            settle(draft, task);
-            if task.container != last.container {
-                // The task was prepared for an update that has been superseded, so it will never
-                // run.
-                if task.desired == DesiredState::Ready {
-                    draft.desire(task, DesiredState::Shutdown, None);
-                }
-                // An earlier run says nothing about its container, which may outlive the update.
-                let latest = draft.state().container(&task.container);
-                if latest.is_some_and(|latest| latest.id == task.id) {
-                    remove_replaced(draft, task, last);
-                }
-            }
-        }
-        drop_old_runs(draft, tasks);
-    }
-}
-
-/// Clears the desire to run from an ended task. Otherwise a node that lost its data would start it
-/// again.
-fn settle(draft: &mut Draft<'_>, task: &Task) {
-    if task.status.state.is_terminal() && task.desired < DesiredState::Shutdown {
-        draft.desire(task, DesiredState::Shutdown, None);
-    }
-    if task.desired >= DesiredState::Shutdown && !is_on_node(task) {
-        slot::withdraw(draft, task);
-    }
-}
-
-/// Removes a container when its successor has taken over what it needs, or if it never started.
-fn remove_replaced(draft: &mut Draft<'_>, task: &Task, successor: &Task) {
-    let is_prepared =
-        successor.status.state >= TaskState::Ready && successor.status.state != TaskState::Rejected;
-    let was_rejected = task.status.state == TaskState::Rejected && !task.status.anonymous_volumes;
-    if !task.status.state.is_terminal() || !(is_prepared || was_rejected) {
-        return;
-    }
-    let service = draft.state().service_of(task);
-    // Its successor is being removed.
-    let last = service.and_then(|service| slot::last(draft.state(), service, task.slot));
-    let was_retired = (task.stop.as_ref()).is_some_and(|stop| stop.drain.is_some());
-    if !was_retired && !was_rejected && last.is_some_and(|last| last.id == task.id) {
-        return;
-    }
-    if service.is_some_and(|service| has_data_to_pass_on(draft.state(), service, task)) {
-        return;
-    }
-    // After a failed update, the old container is the one to start again.
-    let is_kept = service.is_some_and(|service| {
-        let current = slot::current(draft.state(), service, task.slot);
-        service.rollout.has_ended() && current.is_some_and(|kept| kept.container == task.container)
-    });
-    // A one-shot runs once per version: if its successor fails, a rollback must find it completed.
-    let is_way_back = task.status.state == TaskState::Complete
-        && service.is_some_and(|service| {
-            let is_target = task.version == service.version && successor.version != task.version
-                || Some(task.version) == service.rollout.previous
-                    && successor.status.state != TaskState::Complete;
-            is_target && slot::is_one_shot(draft.state(), service)
-        });
-    // The container crashed alongside a successor that may still fail, in which case its restart
-    // policy applies.
-    let may_be_kept = task.status.state == TaskState::Failed
-        && !task.status.anonymous_volumes
-        && service.is_some_and(|service| {
-            service.rollout.phase == RolloutPhase::Updating
-                && !rollout::is_proven(draft.state(), service, successor, draft.now)
-                && task.version != service.version
-                && task.status.at >= service.rollout.started_at
-                && service.spec.restart.condition != RestartCondition::Never
-                && rollout::update_order(service) == UpdateOrder::StartFirst
-        });
-    if is_kept || is_way_back || may_be_kept {
-        return;
-    }
-    let renewed = task.version != successor.version
-        && service.is_some_and(|service| service.anonymous_volumes == AnonymousVolumes::Renew);
-    let request = StopRequest {
-        remove_volumes: renewed,
-        ..StopRequest::default()
-    };
-    let request = slot::keeping_log(draft.state(), task, &request);
-    draft.desire(task, DesiredState::Remove, Some(&request));
-}
-
-/// Returns whether the container has anonymous volumes that no remaining successor has taken over.
-fn has_data_to_pass_on(state: &State, service: &Service, old: &Task) -> bool {
-    data::keeps_anonymous_volumes(service, old)
-        && anonymous::are_passed_on(service, old)
-        && !service.removed_slots.contains(&old.slot)
-        && slot::last(state, service, old.slot)
-            .is_some_and(|last| last.id == old.id || anonymous::are_missed_by(state, service, last))
-}
-
-/// Drops all but the latest runs of each container. The last one that has started stays too: it shows
-/// that the container may have data, and that clients know its addresses.
-fn drop_old_runs(draft: &mut Draft<'_>, tasks: &[Arc<Task>]) {
-    let mut later: BTreeMap<&str, usize> = BTreeMap::new();
-    let mut started = BTreeSet::new();
-    for task in tasks.iter().rev() {
-        let count = later.entry(task.container.as_str()).or_default();
-        *count += 1;
-        let is_last_start = task.status.started_at.is_some() && started.insert(&task.container);
-        if *count > KEPT_RUNS && !is_last_start && task.status.state.is_terminal() {
-            draft.push(Change::RemoveTask(task.id.clone()));
-        }
+    for service in draft
+        .state()
+        .unsettled_services()
+        .cloned()
+        .collect::<Vec<_>>()
+    {
+        slot::tidy(draft, &service);
     }
 }
 

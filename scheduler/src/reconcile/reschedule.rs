@@ -71,10 +71,10 @@ fn should_move(state: &State, service: &Service, task: &Task, now: Timestamp) ->
 }
 
 fn replace(draft: &mut Draft<'_>, service: &Service, failed: &Task) {
-    let made = slot::make(draft, service, failed.slot, failed.desired, None, None);
     let reason = format!("rescheduled after: {}", failed.status.reason);
-    draft.set_task(Task {
+    let new = Task {
         version: failed.version,
+        desired: failed.desired,
         waits_for: failed.waits_for,
         replaces: failed.replaces.clone(),
         failures: failed.failures,
@@ -82,7 +82,7 @@ fn replace(draft: &mut Draft<'_>, service: &Service, failed: &Task) {
         start_after: failed.start_after,
         failed_nodes: failed.failed_nodes + 1,
         status: TaskStatus::new(TaskState::New, draft.now, reason),
-        ..made
-    });
-    draft.desire(failed, DesiredState::Remove, None);
+        ..slot::new_container(draft, service, failed.slot, None, None)
+    };
+    slot::recreate(draft, failed, new);
 }

@@ -20,7 +20,7 @@ use wharfie_model::reason::ReasonCode;
 use wharfie_model::restart::decide;
 use wharfie_model::service::{RestartCondition, Service};
 use wharfie_model::task::{
-    DesiredState, Fault, Health, HealthStatus, StopRequest, Task, TaskState, TaskStatus, WaitsFor,
+    DesiredState, Fault, Health, HealthStatus, Task, TaskState, TaskStatus, WaitsFor,
 };
 use wharfie_model::task_report::RestartCount;
 use wharfie_model::time::Timestamp;
@@ -33,49 +33,18 @@ use crate::state::{Draft, State};
 pub(super) const FAILURES_BEFORE_MOVE: u32 = 5;
 
 pub(super) fn pass(draft: &mut Draft<'_>) {
-    restart_kept(draft);
     restart_unhealthy(draft);
     restart_stale_namespaces(draft);
-    let state = draft.state();
-    let mut ended: Vec<(Arc<Task>, RerunCause)> = state
-        .unsettled_services()
-        .flat_map(|service| state.service_tasks(&service.id))
-        .filter_map(|task| Some((task.clone(), next_run(state, task)?)))
-        .collect();
-    // New tasks keep the order of the old ones.
-    ended.sort_by(|(one, _), (other, _)| one.id.cmp(&other.id));
-    for (task, cause) in ended {
-        if should_try_another_node(cause) && move_away(draft, &task, cause) {
-            continue;
-        }
-        let reason = format!("restarting after it ended: {}", task.status.reason);
-        slot::rerun(draft, &task, DesiredState::Running, cause, reason);
-    }
 }
 
-/// Restarts containers that were stopped for a reason other than replacement, such as a new
-/// network, and whose successor could not be started.
-fn restart_kept(draft: &mut Draft<'_>) {
-    let state = draft.state();
-    let is_kept = |service: &Arc<Service>, last: &Arc<Task>| {
-        let kept = slot::current(state, service, last.slot)?;
-        let is_stopped =
-            kept.status.state == TaskState::Shutdown && kept.desired != DesiredState::Remove;
-        let is_wanted = last.status.state == TaskState::Rejected && is_wanted(state, service, kept);
-        (kept.id != last.id && is_stopped && is_wanted).then(|| kept.clone())
+/// Adds the next run of a container that has exited, if its policy asks for one.
+pub(super) fn by_policy(draft: &mut Draft<'_>, task: &Task) {
+    let Some(cause) = next_run(draft.state(), task) else {
+        return;
     };
-    let kept: Vec<Arc<Task>> = state
-        .unsettled_services()
-        .filter(|service| service.rollout.has_ended() && !service.is_job())
-        .flat_map(|service| {
-            let slots = state.slots(&service.id).values();
-            slots.filter_map(move |last| is_kept(service, last))
-        })
-        .collect();
-    for task in kept {
-        let cause = RerunCause::User(WaitsFor::UnfailedDependencies);
-        let reason = "restarting, because its replacement could not be started";
-        slot::rerun(draft, &task, DesiredState::Running, cause, reason);
+    if !(should_try_another_node(cause) && move_away(draft, task, cause)) {
+        let reason = format!("restarting after it ended: {}", task.status.reason);
+        slot::rerun(draft, task, DesiredState::Running, cause, reason);
     }
 }
 
@@ -151,7 +120,7 @@ fn has_stale_namespace(state: &State, task: &Task) -> bool {
     if (service.is_job() || is_due) && !service.spec.container.shares_namespace() {
         return false;
     }
-    has_policy && slot::may_run_again(state, service, task) && is_wanted(state, service, task)
+    has_policy && slot::may_run_again(state, task) && is_wanted(state, service, task)
 }
 
 /// Returns the previous run of a container that its policy has restarted.
@@ -247,7 +216,7 @@ fn unhealthy_to_restart(state: &State, task: &Task, now: Timestamp) -> Option<St
     }
     let service = state.service_of(task)?;
     if service.is_standalone()
-        || !slot::may_run_again(state, service, task)
+        || !slot::may_run_again(state, task)
         || !is_wanted(state, service, task)
     {
         return None;
@@ -293,18 +262,7 @@ fn move_away(draft: &mut Draft<'_>, task: &Task, cause: RerunCause) -> bool {
     if !place::is_movable(draft.state(), &service, task) {
         return false;
     }
-    let is_kept = slot::is_kept(draft.state(), &service, task);
-    if is_kept {
-        slot::make_way(draft, &service, task.slot);
-    }
-    let mut next = slot::make(
-        draft,
-        &service,
-        task.slot,
-        DesiredState::Running,
-        None,
-        None,
-    );
+    let mut next = slot::new_container(draft, &service, task.slot, None, None);
     if let RerunCause::Policy {
         failures,
         start_after,
@@ -321,9 +279,7 @@ fn move_away(draft: &mut Draft<'_>, task: &Task, cause: RerunCause) -> bool {
         task.status.reason
     );
     next.status = TaskStatus::new(TaskState::New, draft.now, reason);
-    draft.set_task(next);
-    let request = slot::keeping_log(draft.state(), task, &StopRequest::default());
-    draft.desire(task, DesiredState::Remove, Some(&request));
+    slot::recreate(draft, task, next);
     true
 }
 
@@ -333,7 +289,12 @@ fn next_run(state: &State, task: &Task) -> Option<RerunCause> {
         return None;
     }
     let service = state.service_of(task)?;
-    if !is_wanted(state, service, task) || !slot::may_run_again(state, service, task) {
+    if !is_wanted(state, service, task) || !slot::may_run_again(state, task) {
+        return None;
+    }
+    // An update is about to replace a container that a user had stopped.
+    let was_stopped = task.status.state == TaskState::Shutdown && task.stop.is_some();
+    if was_stopped && task.version != service.version && !service.rollout.has_ended() {
         return None;
     }
     // The client that started the container was told why it cannot run. As in Docker, there is no
@@ -349,7 +310,9 @@ fn next_run(state: &State, task: &Task) -> Option<RerunCause> {
     // Another attempt may succeed if the container replaces one that was running, or once its host has recovered.
     let may_succeed = || {
         task.waits_for == WaitsFor::UnfailedDependencies
-            || task.status.is_host_failure() && !service.is_standalone() && is_alone(state, task)
+            || task.status.is_host_failure()
+                && !service.is_standalone()
+                && slot::is_owner(state, task)
     };
     let mut policy = service.spec.restart.clone();
     let retries_creation = retries_creation(state, service, task);
@@ -386,18 +349,10 @@ fn retries_creation(state: &State, service: &Service, task: &Task) -> bool {
     task.status.state == TaskState::Rejected
         && !service.is_standalone()
         && !service.is_job()
-        && !(state.container_tasks(&task.container)).any(|run| run.status.was_prepared())
+        && !slot::was_prepared(state, task)
         && !slot::is_unprepared_successor(state, task)
         && (task.waits_for == WaitsFor::UnfailedDependencies
             || (is_restored || has_node_returned()) && !slot::is_one_shot(state, service))
-}
-
-/// Returns whether the slot has no other container that this one must not start alongside.
-fn is_alone(state: &State, task: &Task) -> bool {
-    state.service_tasks(&task.service).all(|other| {
-        let is_gone = other.desired == DesiredState::Remove && other.status.state.is_terminal();
-        other.slot != task.slot || other.container == task.container || is_gone
-    })
 }
 
 fn is_wanted(state: &State, service: &Service, task: &Task) -> bool {

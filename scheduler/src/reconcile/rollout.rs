@@ -7,9 +7,9 @@
 //! ```
 //!
 //! The old container keeps running until the new one has its image and its files. An error in the
-//! file therefore costs nothing, and the downtime is only a stop and a start. Progress is derived
-//! from the tasks (see [`slots`]). Only the outcome, such as a paused update, is stored (see
-//! [`outcome`]).
+//! file therefore costs nothing, and the downtime is only a stop and a start. This module requests
+//! successors and gives them their turn, and [`slot`] hands each slot over. Progress is derived from the slots (see
+//! [`slots`]). Only the outcome, such as a paused update, is stored (see [`outcome`]).
 
 mod cycles;
 mod dependents;
@@ -19,15 +19,14 @@ mod outcome;
 mod progress;
 mod sidecars;
 mod slots;
-mod stalled;
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use wharfie_model::id::{ContainerId, TaskId};
+use wharfie_model::id::TaskId;
 use wharfie_model::rollout::{RolloutPhase, RolloutReason};
 use wharfie_model::service::{AnonymousVolumes, Service, UpdateOrder};
+use wharfie_model::slot::{Cause, Hold};
 use wharfie_model::task::{DesiredState, StopRequest, Task, TaskState, WaitsFor};
 use wharfie_model::time::Timestamp;
 
@@ -37,13 +36,10 @@ use self::outcome::RolloutOutcome;
 pub(crate) use self::progress::awaited_budget;
 pub use self::progress::{RolloutProgress, progress};
 use self::slots::{RolloutMode, Slot, SlotState};
-pub(crate) use self::slots::{deadline, failure, is_proven};
-pub(crate) use self::stalled::pause_if_stalled;
-use super::allocate::reuse;
-use super::fencing;
+pub(crate) use self::slots::{deadline, failure, may_take_over, proven_at};
 use super::gate::{self, Gate};
 use super::place::{self, AvoidedNodes, Displaced, IneligibleReason};
-use super::{data, disruption, nodes, owners, slot, volume_copies};
+use super::{data, disruption, nodes, owners, slot};
 use crate::control_plane::steps;
 use crate::reconcile::cache::ReconcileCache;
 use crate::state::{Change, Draft, State, is_on_node};
@@ -101,9 +97,6 @@ pub(super) fn evaluate(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Opt
             pause(draft, &service, RolloutReason::Failure(reason));
             continue;
         }
-        if stalled::pause_if_down(draft, &service) {
-            continue;
-        }
         let state = draft.state();
         let again_at = match cache.pending_until(state, &service, draft.now) {
             Some(until) => Some(until),
@@ -126,8 +119,10 @@ pub(super) fn evaluate(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Opt
                         {
                             if changed.rollout.is_finished() {
                                 changed.rollout.skipped_slots = skipped_slots(state, &service);
+                                if !slots.is_empty() {
+                                    changed.rollout.deployed_version = Some(changed.version);
+                                }
                             }
-                            restore_lost_slots(draft, &changed);
                             let goes_back = changed.version != service.version;
                             let has_failed = goes_back || changed.rollout.is_paused();
                             store(draft, changed);
@@ -167,52 +162,38 @@ fn skipped_slots(state: &State, service: &Service) -> BTreeSet<u32> {
     .collect()
 }
 
-/// Empties the slots in which a paused update has no old container to keep, because it was lost
-/// with its node. Those slots get a container of the previous version.
-fn restore_lost_slots(draft: &mut Draft<'_>, service: &Service) {
-    if service.rollout.phase == RolloutPhase::Paused && service.rollout.previous.is_some() {
-        for slot in &service.rollout.lost_slots {
-            slot::make_way(draft, service, *slot);
-        }
-    }
-}
-
 /// Pauses an update because a user stops the service. Otherwise the new containers would replace the stopped ones untested.
 pub(crate) fn pause_before_stop(draft: &mut Draft<'_>, service: &Service) {
     let state = draft.state();
-    let is_old = |task: &Arc<Task>| {
-        // A stop-first update starts the successor only when this one has stopped.
-        let has_waiting_successor = || {
-            let last = slot::last(state, service, task.slot);
-            last.is_some_and(|last| last.desired == DesiredState::Ready)
-        };
-        let counts = match task.desired {
-            DesiredState::Running => true,
-            DesiredState::Shutdown => has_waiting_successor(),
-            DesiredState::Ready | DesiredState::Remove => false,
-        };
-        counts && !task.status.state.is_terminal() && task.version != service.version
-    };
-    if service.rollout.phase != RolloutPhase::Updating
-        || !state.service_tasks(&service.id).any(is_old)
-    {
-        return;
+    let has_old_container = state.slots_of(&service.id).any(|row| {
+        slot::owner_of(state, row).is_some_and(|owner| {
+            let is_up = owner.desired == DesiredState::Running && !owner.status.state.is_terminal();
+            owner.version != service.version && (is_up || row.holds.contains(&Hold::Successor))
+        })
+    });
+    if service.rollout.phase == RolloutPhase::Updating && has_old_container {
+        let reason = "it was stopped before its update had completed";
+        pause(draft, service, RolloutReason::Failure(reason.to_owned()));
     }
-    let reason = "it was stopped before its update had completed";
-    pause(draft, service, RolloutReason::Failure(reason.to_owned()));
 }
 
-/// Returns a dependency's failure, if the update has old containers to keep and new ones left to
-/// start.
+/// Returns why an update cannot wait any longer: no node accepts a successor whose owner has to move, or a dependency
+/// has failed while there are old containers to keep and new ones left to start.
 fn reason_to_pause(state: &State, service: &Service) -> Option<String> {
+    if service.rollout.phase != RolloutPhase::Updating {
+        return None;
+    }
+    let mut blocking = blocking_successors(state, service).into_iter();
+    if let Some(new) = blocking.find(|new| slot::is_refused(new)) {
+        return Some(format!("container {}: {}", new.slot, new.status.reason));
+    }
     let is_old = |task: &Arc<Task>| task.version != service.version;
     // A surplus container gets no successor, and one that is only created waits for no dependency.
     let is_open = |task: &Arc<Task>| {
         let waits = slot::is_held_back(task) && !service.stopped_slots.contains(&task.slot);
         (is_old(task) || waits) && slot::is_wanted(state, service, task.slot)
     };
-    let can_pause = service.rollout.phase == RolloutPhase::Updating
-        && state.service_tasks(&service.id).any(is_old)
+    let can_pause = state.service_tasks(&service.id).any(is_old)
         && slot::last_tasks(state, service).any(is_open);
     can_pause.then(|| gate::lasting_failure(state, service))?
 }
@@ -221,34 +202,28 @@ fn reason_to_pause(state: &State, service: &Service) -> Option<String> {
 /// the service again.
 pub(crate) fn pause(draft: &mut Draft<'_>, service: &Service, reason: RolloutReason) {
     let state = draft.state();
-    let tasks = || state.service_tasks(&service.id);
-    let is_held = |task: &&Arc<Task>| task.version == service.version && slot::is_held_back(task);
-    // An empty slot would get another container immediately.
-    let has_predecessor = |task: &&Arc<Task>| {
-        tasks().any(|old| old.slot == task.slot && old.container != task.container)
-    };
-    let dropped = tasks().filter(is_held).filter(has_predecessor);
-    for task in dropped.cloned().collect::<Vec<_>>() {
-        draft.push(Change::RemoveTask(task.id.clone()));
+    let waiting = state.slots_of(&service.id).filter_map(|row| {
+        let (new, _) = slot::successor_of(state, row)?;
+        (new.version == service.version && slot::is_held_back(new)).then_some(row.number)
+    });
+    for number in waiting.collect::<Vec<_>>() {
+        slot::discard_successor(draft, service, number);
     }
     let mut paused = service.clone();
     paused.rollout.end(RolloutPhase::Paused, reason, draft.now);
     store(draft, paused);
 }
 
-/// Returns whether the service has containers that must be replaced, started or removed.
+/// Returns whether the service has a successor, or an owner that needs one.
 fn is_updating(state: &State, service: &Service) -> bool {
     let displaced = Displaced::of(state, service);
-    let mut slots: BTreeMap<u32, &ContainerId> = BTreeMap::new();
-    state.service_tasks(&service.id).any(|task| {
-        let stays = task.desired <= DesiredState::Running;
-        stays && displaced.ineligible_reason(task).is_some()
-            || task.version != service.version && task.desired != DesiredState::Remove
-            || task.desired == DesiredState::Ready && !service.stopped_slots.contains(&task.slot)
-            // Two containers in a slot: the reason to replace the old one may not exist any more.
-            || stays
-                && slot::is_live(task)
-                && *slots.entry(task.slot).or_insert(&task.container) != &task.container
+    state.slots_of(&service.id).any(|row| {
+        row.successor.is_some()
+            || slot::owner_of(state, row).is_some_and(|owner| {
+                let stays = owner.desired <= DesiredState::Running;
+                owner.version != service.version
+                    || stays && displaced.ineligible_reason(owner).is_some()
+            })
     })
 }
 
@@ -256,11 +231,6 @@ fn step(draft: &mut Draft<'_>, service: &Arc<Service>) -> Option<Timestamp> {
     let service = &catch_up(draft, service);
     let service = &replace_canaries(draft, service);
     remember_serving_version(draft, service);
-    if has_suspended_server(draft.state(), service) {
-        record_replacement(draft, service);
-    }
-    drop_superseded(draft, service);
-    make_way_for_displaced(draft, service);
     let mut slots = slots::of(draft.state(), service, RolloutMode::Active);
     let outcome = outcome::of(draft.state(), service, &slots, draft.now);
     let is_paused = service.rollout.has_ended() || matches!(outcome, RolloutOutcome::Failed { .. });
@@ -271,8 +241,10 @@ fn step(draft: &mut Draft<'_>, service: &Arc<Service>) -> Option<Timestamp> {
     } else {
         RolloutMode::Waiting
     };
-    if mode == RolloutMode::Waiting {
-        drop_early_successors(draft, service, &slots);
+    if mode == RolloutMode::Waiting || service.rollout.has_ended() {
+        for successor in blocking_successors(draft.state(), service) {
+            slot::discard_successor(draft, service, successor.slot);
+        }
     }
     if mode != RolloutMode::Active {
         slots = slots::of(draft.state(), service, mode);
@@ -353,52 +325,17 @@ fn lacks_canaries(state: &State, service: &Service) -> bool {
     })
 }
 
-/// Drops the containers that were still waiting when the next version arrived: their conditions are
-/// no longer known.
-fn drop_superseded(draft: &mut Draft<'_>, service: &Service) {
-    let is_superseded = |task: &&Arc<Task>| {
-        task.version != service.version
-            && Some(task.version) != service.rollout.previous
-            && slot::is_held_back(task)
-            && !data::anonymous::is_last_record(draft.state(), service, task)
-    };
-    let tasks = draft.state().service_tasks(&service.id);
-    for task in tasks.filter(is_superseded).cloned().collect::<Vec<_>>() {
-        draft.push(Change::RemoveTask(task.id.clone()));
-    }
-}
-
-/// Drops the successors that were created before the update had to wait. They would keep the running
-/// containers from being restarted.
-fn drop_early_successors(draft: &mut Draft<'_>, service: &Service, slots: &[Slot]) {
-    let keeps_running =
-        |old: &Arc<Task>| old.version != service.version && old.desired == DesiredState::Running;
-    for slot in slots
-        .iter()
-        .filter(|slot| slot.old.iter().any(keeps_running))
-    {
-        if let Some(new) = slot.new.as_ref().filter(|new| slot::is_held_back(new)) {
-            draft.push(Change::RemoveTask(new.id.clone()));
-        }
-    }
-}
-
-/// Removes a failed container if it must leave its node, or the container kept beside it must. Moving
-/// the failed one would retry its update.
-fn make_way_for_displaced(draft: &mut Draft<'_>, service: &Service) {
-    let state = draft.state();
+/// Returns the successors of an update that do not serve, where the owner must leave its node. It cannot, because a
+/// slot has only one successor.
+fn blocking_successors(state: &State, service: &Service) -> Vec<Arc<Task>> {
     let displaced = Displaced::of(state, service);
-    let must_leave = |task: &Arc<Task>| displaced.ineligible_reason(task).is_some();
-    let leaving: Vec<Arc<Task>> = (state.service_tasks(&service.id))
-        .filter(|task| task.desired == DesiredState::Running && slot::is_kept(state, service, task))
-        .filter(|kept| {
-            must_leave(kept) || slot::last(state, service, kept.slot).is_some_and(must_leave)
-        })
-        .cloned()
-        .collect();
-    for kept in leaving {
-        slot::make_way(draft, service, kept.slot);
-    }
+    let blocking = state.slots_of(&service.id).filter_map(|row| {
+        let (owner, (new, cause)) = (slot::owner_of(state, row)?, slot::successor_of(state, row)?);
+        let must_leave =
+            owner.desired == DesiredState::Running && displaced.ineligible_reason(owner).is_some();
+        (must_leave && cause == Cause::Update && !slot::takes_requests(state, new)).then_some(new)
+    });
+    blocking.cloned().collect()
 }
 
 /// Gives an update a rollback target if it began before any version had completed: an older version
@@ -432,7 +369,7 @@ fn free_parallelism(state: &State, service: &Service, slots: &[Slot], now: Times
     parallelism.saturating_sub(interrupted)
 }
 
-/// Advances a slot that has been started by one step.
+/// Gives a slot's successor its turn: starts it beside the owner, or holds the owner for it.
 fn advance(
     draft: &mut Draft<'_>,
     service: &Service,
@@ -440,163 +377,52 @@ fn advance(
     mode: RolloutMode,
     free: &mut usize,
 ) {
+    let state = draft.state();
     let Some(new) = &slot.new else {
-        return remove_duplicates(draft, service, slot);
+        return;
     };
-    if is_away_from_its_data(draft.state(), service, slot, new) {
-        // The next successor stays with the volumes.
-        return slot::dismiss(draft, service, new, DesiredState::Remove);
-    }
-    if waits_for_node_in_vain(draft.state(), service, new) {
+    if waits_for_node_in_vain(state, service, new) {
         return draft.set_task(Task {
             node: None,
             ..Task::clone(new)
         });
     }
-    // After a rollback the newer containers are removed, once the old version serves again or has completed.
-    let is_back = slot::is_serving(new) || slots::has_completed(draft.state(), new);
-    for task in &slot.newer {
-        if is_back || !slot::is_serving(task) {
-            slot::dismiss(draft, service, task, DesiredState::Remove);
-        }
-    }
-    // Successive updates may have left several old containers: one is enough.
-    if let Some(best) = longest_serving(draft.state(), &slot.old) {
-        let others = slot.old.iter().filter(|task| task.id != best.id);
-        // The dependents still have the best one, so they do not restart yet.
-        stop_containers(draft, service, &others.cloned().collect::<Vec<_>>());
-    }
-    // A drained container is stopped even if its successor has no node yet, which amounts to
-    // stop-first. This does not apply while the successor is waiting for a dependency.
-    let is_pending = new.status.state == TaskState::Pending
-        && gate::gate_of_task(draft.state(), service, new) == Gate::Open;
-    let order = order::of_slot(draft.state(), service, slot);
-    if is_pending && new.node.is_none() && order == UpdateOrder::StopFirst {
-        let displaced = Displaced::of(draft.state(), service);
-        let is_drained = |task: &&Arc<Task>| {
-            displaced.ineligible_reason(task) == Some(IneligibleReason::Drained)
-        };
-        let leaving: Vec<Arc<Task>> = slot.old.iter().filter(is_drained).cloned().collect();
-        stop(draft, service, slot, &disruption::admitted(draft, leaving));
-    }
-    // The successor of a container with data has to wait for the same node.
-    if is_pending {
-        let is_drained = |task: &&Arc<Task>| data::drained_node(draft.state(), task).is_some();
-        let staying: Vec<Arc<Task>> = slot.old.iter().filter(is_drained).cloned().collect();
-        stop(draft, service, slot, &disruption::admitted(draft, staying));
-    }
-    if gate::is_unmigrated(service, new) {
+    let owner = slot
+        .owner
+        .as_ref()
+        .filter(|owner| owner.container != new.container);
+    let Some(owner) = owner.filter(|owner| slots::is_in_service(state, owner)) else {
         return;
-    }
-    if new.desired == DesiredState::Ready {
-        if slot.old.is_empty() {
-            // A replacement does not wait for dependencies: its slot is down already.
-            let is_first = slot.predecessor.is_none() && new.waits_for == WaitsFor::Dependencies;
-            if is_first && !gate::may_start_created(draft.state(), service, new) {
-                return;
-            }
-            if waits_for_copy(draft.state(), new) || fencing::rival(draft.state(), new).is_some() {
-                return;
-            }
-            withdraw_unplaced(draft, new);
-            reuse::before_start(draft, new);
-            start(draft, new);
-        } else if new.status.state == TaskState::Ready && !slot.is_held(mode) {
-            match order {
-                UpdateOrder::StopFirst if !slot.still_serves() => {
-                    stop(draft, service, slot, &slot.old)
-                }
-                UpdateOrder::StopFirst
-                    if *free > 0 && disruption::admit(draft, &slot.old).is_ok() =>
-                {
-                    *free -= 1;
-                    stop(draft, service, slot, &slot.old);
-                }
-                UpdateOrder::StopFirst => {}
-                // The old container serves until then, so that there is time to start in order.
-                UpdateOrder::StartFirst
-                    if gate::gate_of_task(draft.state(), service, new) == Gate::Open =>
-                {
-                    start(draft, new);
-                }
-                // A dependency has failed since the container was created. It must not take the slot of the old one.
-                UpdateOrder::StartFirst
-                    if mode == RolloutMode::Waiting && slot.version == service.version =>
-                {
-                    draft.desire(new, DesiredState::Remove, None);
-                }
-                UpdateOrder::StartFirst => {}
-            }
-        }
-        return;
-    }
-    if new.desired == DesiredState::Running {
-        withdraw_unplaced(draft, new);
-    }
-    // Most errors make a container exit soon after it starts, and the old one must still be there
-    // then.
-    let may_take_over = order == UpdateOrder::StopFirst && order::of_service(service) == order
-        || is_proven(draft.state(), service, new, draft.now)
-        || !slot.is_serving();
-    let has_done_its_work = slots::has_completed(draft.state(), new)
-        && !slots::has_ended_too_early(draft.state(), service, slot);
-    if slot::is_serving(new) && may_take_over || has_done_its_work {
-        stop(draft, service, slot, &slot.old);
-    }
-}
-
-/// Starts a container. Its deadline counts from now, however long ago it was created.
-fn start(draft: &mut Draft<'_>, new: &Task) {
-    if is_on_node(new) && fencing::rival(draft.state(), new).is_some() {
-        return;
-    }
-    if new.status.state == TaskState::Ready {
-        let mut status = Box::new(new.status.clone());
-        status.at = draft.now;
-        draft.push(Change::Observe(new.id.clone(), status));
-    }
-    draft.desire(new, DesiredState::Running, None);
-}
-
-/// Withdraws the earlier containers of a slot that have lost their node along with their data. Once
-/// the data is back, they would start beside this one.
-fn withdraw_unplaced(draft: &mut Draft<'_>, new: &Task) {
-    let state = draft.state();
-    if is_on_node(new) || state.slots(&new.service).len() == state.tasks_of(&new.service).len() {
-        return;
-    }
-    let is_unplaced = |old: &&Arc<Task>| {
-        old.slot == new.slot
-            && old.container != new.container
-            && old.id < new.id
-            && !is_on_node(old)
-            && old.desired == DesiredState::Running
     };
-    let unplaced = state.service_tasks(&new.service).filter(is_unplaced);
-    for old in unplaced.cloned().collect::<Vec<_>>() {
-        draft.desire(&old, DesiredState::Shutdown, None);
+    let is_open = || gate::gate_of_task(state, service, new) == Gate::Open;
+    let is_prepared = new.desired == DesiredState::Ready && new.status.state == TaskState::Ready;
+    let may_stop = || disruption::admit(draft, &slot.old).is_ok();
+    let stops = match order::of_slot(state, service, slot) {
+        _ if slot.is_held(mode) => false,
+        UpdateOrder::StartFirst => {
+            // The owner serves until then, so that there is time to start in order.
+            if is_prepared && is_open() {
+                slot::start(draft, new);
+            }
+            return;
+        }
+        UpdateOrder::StopFirst if is_prepared => !slot.still_serves() || *free > 0 && may_stop(),
+        // A drained node is left even if no other node has room.
+        UpdateOrder::StopFirst => {
+            let reason = Displaced::of(state, service).ineligible_reason(owner);
+            new.status.state == TaskState::Pending
+                && new.node.is_none()
+                && new.version == owner.version
+                && reason == Some(IneligibleReason::Drained)
+                && is_open()
+                && may_stop()
+        }
+    };
+    if stops {
+        *free = free.saturating_sub(usize::from(slot.still_serves()));
+        record_replacement(draft, service, Some(owner), new);
+        slot::hold(draft, owner, Hold::Successor);
     }
-}
-
-/// Returns whether a container that its node already has must wait for the copy of a volume. Other
-/// containers wait before they are placed.
-fn waits_for_copy(state: &State, new: &Task) -> bool {
-    is_on_node(new)
-        && (volume_copies::in_progress(state).iter())
-            .any(|volume| volume_copies::holds_back(state, new, volume))
-}
-
-/// Returns whether a successor was created before the old container's node reported its anonymous
-/// volumes, and lacks them.
-fn is_away_from_its_data(state: &State, service: &Service, slot: &Slot, new: &Task) -> bool {
-    let waits = new.desired == DesiredState::Ready || !is_on_node(new);
-    waits && data::anonymous::are_missed_by(state, service, new)
-        || slot.old.iter().any(|old| {
-            new.replaces.as_ref() == Some(&old.container)
-                && data::keeps_anonymous_volumes(service, old)
-                && (new.node.is_some() && new.node != old.node)
-                && (new.desired == DesiredState::Ready || old.desired == DesiredState::Running)
-        })
 }
 
 /// Returns whether a successor was tied to a node for a container that shared a namespace with it,
@@ -613,87 +439,34 @@ fn waits_for_node_in_vain(state: &State, service: &Service, new: &Task) -> bool 
         && !data::stays_for_joiner(state, service, new)
 }
 
-/// Removes all but one of the old containers of a slot that has not been started: a deployment has
-/// replaced the update that created the others.
-fn remove_duplicates(draft: &mut Draft<'_>, service: &Service, slot: &Slot) {
-    let Some(best) = longest_serving(draft.state(), &slot.old) else {
+/// Records that a new container takes the place of an old one, unless that is only moving to another node.
+pub(super) fn record_replacement(
+    draft: &mut Draft<'_>,
+    service: &Service,
+    old: Option<&Task>,
+    new: &Task,
+) {
+    if new.version != service.version || old.is_some_and(|old| old.version == new.version) {
         return;
+    }
+    let state = draft.state();
+    // A server may be down only for a moment: for a restart, a backup or a new network.
+    let is_working = |old: &Task| {
+        let is_suspended = old.status.state < TaskState::Running
+            && old.restarts == 0
+            && slot::has_container_run(state, old)
+            && !slot::runs_once(state, service);
+        old.desired == DesiredState::Running && (slot::is_serving(old) || is_suspended)
     };
-    // A container that is stopping for a prepared one stays until a successor has taken its address.
-    let is_handing_over = |task: &Task| task.desired == DesiredState::Shutdown && task.id < best.id;
-    let others = slot.old.iter().filter(|it| it.container != best.container);
-    for task in others.filter(|task| !is_handing_over(task)) {
-        // A stopped container would be restarted, as the last one of its slot.
-        slot::dismiss(draft, service, task, DesiredState::Remove);
-    }
-}
-
-/// Returns the container to keep: the oldest serving one, or otherwise the oldest that has run and may
-/// have written data.
-fn longest_serving<'a>(state: &State, old: &'a [Arc<Task>]) -> Option<&'a Arc<Task>> {
-    old.iter().max_by_key(|task| {
-        let stays = task.desired <= DesiredState::Running;
-        (
-            stays,
-            task.desired != DesiredState::Remove,
-            slot::is_serving(task),
-            slot::has_container_run(state, task),
-            Reverse(&task.id),
-        )
-    })
-}
-
-fn stop(draft: &mut Draft<'_>, service: &Service, slot: &Slot, old: &[Arc<Task>]) {
-    // A container of an older version may only be moving to another node.
-    if slot.version == service.version && old.iter().any(|task| task.version != service.version) {
-        dependents::mark(draft, service);
-    }
-    stop_containers(draft, service, old);
-}
-
-fn stop_containers(draft: &mut Draft<'_>, service: &Service, old: &[Arc<Task>]) {
-    if old.iter().any(|task| task.version != service.version)
-        && old.iter().any(|task| slot::is_serving(task))
-    {
-        record_replacement(draft, service);
-    }
-    for task in old {
-        slot::dismiss(draft, service, task, DesiredState::Shutdown);
-    }
-}
-
-/// Returns whether an old server is down only for a moment: for a restart, a backup or a new network.
-/// The update then replaces a working version, although it finds nothing to stop.
-fn has_suspended_server(state: &State, service: &Service) -> bool {
-    let is_suspended = |task: &Arc<Task>| {
-        task.version != service.version
-            && match task.desired {
-                DesiredState::Running => {
-                    task.status.state < TaskState::Running
-                        && task.restarts == 0
-                        && slot::has_container_run(state, task)
-                }
-                // It gets no next run if its successor already exists.
-                DesiredState::Shutdown => {
-                    slot::is_serving(task) && !service.stopped_slots.contains(&task.slot)
-                }
-                DesiredState::Ready | DesiredState::Remove => false,
-            }
-    };
-    state.service_tasks(&service.id).any(is_suspended) && !slot::runs_once(state, service)
-}
-
-/// Records that the new version has replaced a version that was serving.
-fn record_replacement(draft: &mut Draft<'_>, service: &Service) {
-    let known = draft.state().services.get(&service.id).cloned();
-    let is_new = |known: &Arc<Service>| {
+    let known = state.service(&service.id).filter(|known| {
         known.rollout.phase == RolloutPhase::Updating && !known.rollout.has_replaced
-    };
-    if let Some(known) = known.filter(is_new) {
-        let mut changed = (*known).clone();
+    });
+    if let Some(known) = known.filter(|_| old.is_some_and(is_working)) {
+        let mut changed = Service::clone(known);
         changed.rollout.has_replaced = true;
         draft.push(Change::SetService(Arc::new(changed)));
     }
+    dependents::mark(draft, service);
 }
 
 /// Cancels `--renew-anon-volumes` when its update fails. New containers alongside old ones with
@@ -704,18 +477,36 @@ fn cancel_renewal(draft: &mut Draft<'_>, service: &mut Service) {
         return;
     }
     service.anonymous_volumes = AnonymousVolumes::TakeOver;
-    let has_data = |task: &Arc<Task>| {
-        task.desired == DesiredState::Running && data::keeps_anonymous_volumes(service, task)
-    };
-    let slots = slots::of(draft.state(), service, RolloutMode::Active).into_iter();
-    let beside_data = slots.filter(|slot| slot.old.iter().any(has_data));
-    for new in beside_data.filter_map(|slot| slot.new) {
+    let state = draft.state();
+    let beside_data = state.slots_of(&service.id).filter_map(|row| {
+        let (owner, (new, _)) = (slot::owner_of(state, row)?, slot::successor_of(state, row)?);
+        data::keeps_anonymous_volumes(service, owner).then(|| new.clone())
+    });
+    for new in beside_data.collect::<Vec<_>>() {
         let request = StopRequest {
             remove_volumes: new.replaces.is_none(),
+            drain: Some(service.drain_timeout()),
             ..StopRequest::default()
         };
         let request = slot::keeping_log(draft.state(), &new, &request);
-        draft.retire(&new, DesiredState::Remove, Some(&request));
+        slot::remove(draft, &new, &request);
+    }
+}
+
+/// Empties the slots that a failed update has added, if no node accepts their containers. They get the previous
+/// version, like any slot that is added from now on.
+fn drop_refused(draft: &mut Draft<'_>, service: &Service) {
+    let state = draft.state();
+    let refused = slot::last_tasks(state, service).filter(|task| {
+        service.rollout.previous.is_some()
+            && task.version == service.version
+            && slot::is_owner(state, task)
+            && slot::is_refused(task)
+            && !slot::has_something_to_keep(state, service, task.slot)
+            && task.replaces.is_none()
+    });
+    for task in refused.cloned().collect::<Vec<_>>() {
+        slot::dismiss(draft, service, &task);
     }
 }
 
@@ -725,6 +516,7 @@ fn store(draft: &mut Draft<'_>, mut service: Service) {
         && service.rollout.reason != RolloutReason::PausedByUser
     {
         cancel_renewal(draft, &mut service);
+        drop_refused(draft, &service);
     }
     let id = service.id.clone();
     draft.push(Change::SetService(Arc::new(service)));
@@ -752,15 +544,7 @@ fn start_slots(
             continue;
         }
         match slots::slot_state(draft.state(), service, slot, draft.now) {
-            // A container of an older version that moves to another node is monitored too.
-            SlotState::NotStarted => {
-                let moved = slot.new.as_ref().filter(|new| slot::is_serving(new));
-                let until =
-                    moved.map(|new| slots::proven_at(draft.state(), service, new, draft.now));
-                let until = until.filter(|until| *until > draft.now);
-                proven = [proven, until].into_iter().flatten().min();
-            }
-            SlotState::Failed(_) => {}
+            SlotState::NotStarted | SlotState::Failed(_) => {}
             SlotState::InProgress { .. } if slot.is_evicted(service) => {}
             SlotState::InProgress { .. } => in_progress += 1,
             SlotState::Monitored { until } => {
@@ -773,7 +557,7 @@ fn start_slots(
     }
     let mut waiting: Vec<&Slot> = slots
         .iter()
-        .filter(|slot| slot.new.is_none())
+        .filter(|slot| slot.new.is_none() && !slot.awaits_successor)
         .filter(|slot| mode != RolloutMode::Paused || slot.displaced.is_some())
         // An unavailable replica overtakes the slots that wait for it: the update may repair it.
         .filter(|slot| !is_budget_exhausted || !slot.still_serves())
@@ -790,7 +574,7 @@ fn start_slots(
     let mut canaries = canaries_to_start(service, slots);
     let (state, unhealthy) = (draft.state(), AvoidedNodes::unhealthy(draft.state()));
     let is_likely_to_fail = |slot: &Slot| {
-        slot.predecessor.as_ref().is_some_and(|task| {
+        slot.owner.as_ref().is_some_and(|task| {
             let avoidance = task.node.as_ref().and_then(|node| unhealthy.get(node));
             avoidance.is_some() && nodes::is_bound(state, service, task)
         })
@@ -825,44 +609,44 @@ fn canaries_to_start(service: &Service, slots: &[Slot]) -> usize {
         .saturating_sub(started)
 }
 
-/// Creates the next container of a slot.
+/// Requests the next container of a slot.
 fn replace(draft: &mut Draft<'_>, service: &Service, slot: &Slot) {
-    let Some(predecessor) = &slot.predecessor else {
-        // The `services` pass fills empty slots.
+    let Some(owner) = &slot.owner else {
         return;
     };
-    if !is_on_node(predecessor) {
-        draft.push(Change::RemoveTask(predecessor.id.clone()));
-    }
-    let starts_now = slot.old.is_empty()
-        || !service.has_automatic_update() && order::of_service(service) == UpdateOrder::StartFirst;
-    let desired = if starts_now {
-        DesiredState::Running
+    let state = draft.state();
+    let cause = if slot.displaced.is_some() {
+        Cause::Move
     } else {
-        DesiredState::Ready
+        Cause::Update
     };
-    // After a failed update with `--renew-anon-volumes`, the data is still with the container that serves.
-    let with_data = longest_serving(draft.state(), &slot.old)
-        .filter(|old| predecessor.replaces.is_none() && slot::is_serving(old))
-        .unwrap_or(predecessor);
-    let replaces = slot.displaced.is_none().then_some(&**with_data);
-    let node = predecessor
-        .node
-        .as_ref()
-        .filter(|_| service.is_on_each_node());
-    let mut made = slot::make(draft, service, slot.number, desired, replaces, node);
-    if slot.displaced.is_some() {
-        // It replaces a running container, and keeps its version.
-        made.waits_for = WaitsFor::Nothing;
-        made.version = slot.version;
-        draft.set_task(made);
-    } else if slot.old.is_empty() && !has_live_old_container(draft.state(), service) {
-        // No container will be stopped, which is when the dependents are usually marked.
-        dependents::mark(draft, service);
+    let is_alone = !slot::has_something_to_keep(state, service, slot.number);
+    let is_start_first =
+        !service.has_automatic_update() && order::of_service(service) == UpdateOrder::StartFirst;
+    let starts_now = is_alone
+        || is_start_first && slot.still_serves()
+        || slot::is_superseded_migration(state, service, owner);
+    // The owner need not start once more, only to be replaced.
+    let is_between_runs = owner.desired == DesiredState::Running
+        && !is_on_node(owner)
+        && (cause == Cause::Move
+            || slot::is_refused(owner)
+            || owner.restarts == 0 && slot::has_container_run(state, owner));
+    let replaces = (cause == Cause::Update).then_some(&**owner);
+    let node = owner.node.as_ref().filter(|_| service.is_on_each_node());
+    let mut new = slot::new_container(draft, service, slot.number, replaces, node);
+    if !starts_now {
+        new.desired = DesiredState::Ready;
     }
-}
-
-fn has_live_old_container(state: &State, service: &Service) -> bool {
-    (state.service_tasks(&service.id))
-        .any(|task| task.version != service.version && slot::is_live(task))
+    if cause == Cause::Move {
+        new.waits_for = WaitsFor::Nothing;
+        new.version = owner.version;
+    }
+    if is_alone || is_between_runs {
+        record_replacement(draft, service, Some(owner), &new);
+    }
+    slot::request_successor(draft, service, new, cause);
+    if is_between_runs {
+        slot::hold(draft, owner, Hold::Successor);
+    }
 }

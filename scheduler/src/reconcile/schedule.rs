@@ -162,8 +162,8 @@ fn begin(draft: &mut Draft<'_>, service: &Service, job: &mut JobState, waiting: 
         outcome: None,
     };
     for (slot, node) in run.slots().zip(&nodes) {
-        let desired = DesiredState::Running;
-        slot::make(draft, service, slot, desired, None, node.as_ref());
+        let new = slot::new_container(draft, service, slot, None, node.as_ref());
+        slot::fill(draft, new);
     }
     job.skipped = 0;
     job.runs.push(run);
@@ -229,7 +229,8 @@ fn replace_lost(draft: &mut Draft<'_>, service: &Service, job: &JobState) {
         .filter(|slot| !service.stopped_slots.contains(slot))
         .collect();
     for slot in lost {
-        slot::make(draft, service, slot, DesiredState::Running, None, None);
+        let new = slot::new_container(draft, service, slot, None, None);
+        slot::fill(draft, new);
     }
 }
 
@@ -246,15 +247,8 @@ fn replace_unplaced(draft: &mut Draft<'_>, service: &Service, job: &JobState) {
     for task in outdated {
         let node = task.node.as_ref().filter(|_| service.is_on_each_node());
         let replaces = is_restart(&task).then_some(&*task);
-        slot::make(
-            draft,
-            service,
-            task.slot,
-            DesiredState::Running,
-            replaces,
-            node,
-        );
-        draft.push(Change::RemoveTask(task.id.clone()));
+        let new = slot::new_container(draft, service, task.slot, replaces, node);
+        slot::recreate(draft, &task, new);
     }
 }
 

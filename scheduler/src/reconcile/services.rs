@@ -2,16 +2,13 @@
 //! containers at a time, and reruns with each version. Scheduled jobs are handled by
 //! [`schedule`](super::schedule).
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use wharfie_model::id::ContainerId;
 use wharfie_model::node::{Availability, Node};
 use wharfie_model::service::{Service, ServiceMode, UpdateOrder};
 use wharfie_model::task::{DesiredState, HealthStatus, Task, TaskState, WaitsFor};
 
-use super::gate::{self, Gate};
-use super::{rollout, slot};
+use super::{gate, rollout, slot};
 use crate::state::{Draft, State};
 
 pub(super) fn pass(draft: &mut Draft<'_>) {
@@ -32,104 +29,49 @@ pub(super) fn pass(draft: &mut Draft<'_>) {
     }
 }
 
-/// Fast check of the usual case: exactly one container in each slot.
+/// Fast check of the usual case: the slots are the wanted ones, and each has its owner.
 fn is_filled(state: &State, service: &Service) -> bool {
     let ServiceMode::Replicated { replicas } = service.spec.mode else {
         return false;
     };
-    let mut next = 1;
-    for task in state.service_tasks(&service.id) {
-        if task.slot != next || task.desired == DesiredState::Remove {
-            return false;
-        }
-        next += 1;
-    }
-    next == replicas + 1
+    let mut numbers = 1..=replicas;
+    let mut slots = state.slots_of(&service.id);
+    slots.all(|row| numbers.next() == Some(row.number) && slot::owner_of(state, row).is_some())
+        && numbers.is_empty()
 }
 
 /// Creates the missing containers. A slot that a user has stopped or removed stays empty.
 fn fill(draft: &mut Draft<'_>, service: &Service) {
     let state = draft.state();
-    let taken = taken(state, service);
     let mut layout = slot::layout(state, service);
-    layout.retain(|slot, _| !taken.contains(slot) && !service.stopped_slots.contains(slot));
-    let limit = max_new_containers(state, service);
-    let orphaned = orphaned(state, service);
-    for (slot, node) in layout.into_iter().take(limit) {
-        let lost_version = orphaned.get(&slot).copied();
-        let made = slot::make(
-            draft,
-            service,
-            slot,
-            DesiredState::Running,
-            None,
-            node.as_ref(),
-        );
-        let version = version_for(draft.state(), service, lost_version);
-        // Without a previous version to return to, the new one still waits for its migrations. The
-        // new version of a job has no update that would have waited for its dependencies.
-        let is_early = version == service.version
-            && lost_version != Some(version)
-            && (service.is_job()
-                || service.rollout.is_paused()
-                || gate::of_new_version(draft.state(), service) != Gate::Open);
-        let replaces_lost = lost_version.is_some() && !is_early;
-        if replaces_lost || version != made.version {
-            draft.set_task(Task {
-                version,
-                // It replaces a container that was running.
-                waits_for: if replaces_lost {
-                    WaitsFor::UnfailedDependencies
-                } else {
-                    made.waits_for
-                },
-                ..made
-            });
-        }
-    }
-}
-
-/// Returns the version for a new container in an empty slot. `lost` is the version of the last
-/// container that was lost there with its node. That may have been long ago, and is irrelevant once
-/// a later update has succeeded.
-fn version_for(state: &State, service: &Service, lost: Option<u64>) -> u64 {
+    layout.retain(|number, _| {
+        slot::last(state, service, *number).is_none() && !service.stopped_slots.contains(number)
+    });
     let rollout = &service.rollout;
-    let keeps_previous = if service.open_canary().is_some() {
-        // The number of canaries stays the same.
-        lost != Some(service.version)
-    } else if rollout.is_partial_success() {
-        lost == rollout.previous
-    } else if rollout.has_ended() {
-        rollout.is_paused()
-    } else {
-        // The new version may not start yet.
-        lost.is_some_and(|lost| lost != service.version)
-            && gate::of_new_version(state, service) != Gate::Open
-    };
-    (rollout.previous.filter(|_| keeps_previous)).unwrap_or(service.version)
-}
-
-/// Returns the slots that have a container. A container's last task shows whether it is being
-/// removed.
-fn taken(state: &State, service: &Service) -> BTreeSet<u32> {
-    let mut last: BTreeMap<&ContainerId, &Task> = BTreeMap::new();
-    for task in state.service_tasks(&service.id) {
-        last.insert(&task.container, task);
+    // The number of canaries stays the same.
+    let keeps_previous = rollout.is_paused() || service.open_canary().is_some();
+    let version = rollout.previous.filter(|_| keeps_previous);
+    for (number, node) in layout.into_iter().take(max_new_containers(state, service)) {
+        let mut new = slot::new_container(draft, service, number, None, node.as_ref());
+        new.version = version.unwrap_or(service.version);
+        let is_added = draft.state().slot(&service.id, number).is_none();
+        if is_added && is_simply_running(draft.state(), service) {
+            new.waits_for = WaitsFor::UnfailedDependencies;
+        }
+        slot::fill(draft, new);
     }
-    last.into_values()
-        .filter(|task| task.desired < DesiredState::Remove)
-        .map(|task| task.slot)
-        .collect()
 }
 
-/// Returns the slots that lost a container with its node, with the version of the last such
-/// container.
-fn orphaned(state: &State, service: &Service) -> BTreeMap<u32, u64> {
-    state
-        .service_tasks(&service.id)
-        .filter(|task| task.status.state == TaskState::Orphaned)
-        .map(|task| (task.slot, task.version))
-        .collect()
+/// Returns whether the service's version has been deployed, so that another replica needs nothing that its first
+/// containers had to wait for. A `per_replica` step is needed by each.
+fn is_simply_running(state: &State, service: &Service) -> bool {
+    let stack = service.stack.as_deref().unwrap_or_default();
+    let dependencies = service.spec.depends_on.keys();
+    let mut dependencies = dependencies.filter_map(|name| state.service_named(stack, name));
+    service.rollout.is_finished()
+        && service.rollout.deployed_version == Some(service.version)
+        && !dependencies.any(|dependency| dependency.spec.per_replica)
+        && !slot::runs_once(state, service)
 }
 
 /// Returns the number of containers that can be created now.
@@ -140,8 +82,7 @@ fn max_new_containers(state: &State, service: &Service) -> usize {
     if concurrent == 0 {
         return usize::MAX;
     }
-    let tasks = state.slots(&service.id).values();
-    let live = tasks
+    let live = slot::last_tasks(state, service)
         .filter(|task| !task.status.state.is_terminal())
         .count();
     usize::try_from(concurrent).map_or(usize::MAX, |limit| limit.saturating_sub(live))
@@ -157,7 +98,7 @@ fn drop_earlier_versions(draft: &mut Draft<'_>, service: &Service) {
         .collect();
     for task in earlier {
         let request = slot::keeping_log(draft.state(), &task, &service.stop);
-        draft.desire(&task, DesiredState::Remove, Some(&request));
+        slot::remove(draft, &task, &request);
     }
 }
 
@@ -175,7 +116,7 @@ fn trim(draft: &mut Draft<'_>, service: &Service) {
         let latest = draft.state().container(&task.container);
         let waits = waits || awaits_global_update(draft.state(), service, &task);
         if !(waits && latest.is_some_and(|run| slot::takes_requests(draft.state(), run))) {
-            slot::dismiss(draft, service, &task, DesiredState::Remove);
+            slot::dismiss(draft, service, &task);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Stops containers that a user has stopped or removed, dependents before their dependencies.
+//! Removes the containers of services that a user has removed, dependents before their dependencies.
 //!
 //! ```text
 //! down:   web stops ─► api stops ─► db stops
@@ -6,14 +6,14 @@
 //!
 //! A service is stopped when no dependent that is to be stopped as well is still running. Dependents that
 //! keep running are not waited for. Indirect dependents count, since a migration in between has exited.
-//! Drains and copies of volumes [suspend](suspend_in_order) containers in the same order.
+//! The holds of a [`slot`] stop containers in the same order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use wharfie_model::dependency::{self, DependencyGraph};
-use wharfie_model::id::TaskId;
 use wharfie_model::service::Service;
+use wharfie_model::slot::Hold;
 use wharfie_model::task::{DesiredState, Task, TaskState};
 
 use super::slot;
@@ -21,64 +21,21 @@ use crate::state::{Draft, State, is_on_node};
 
 pub(super) fn pass(draft: &mut Draft<'_>) {
     let state = draft.state();
-    let ending: Vec<Arc<Service>> = state
+    let services = state
         .unsettled_services()
-        .filter(|service| service.removal.is_some() || !service.stopped_slots.is_empty())
-        .cloned()
-        .collect();
-    if ending.is_empty() {
-        return;
-    }
+        .filter(|service| service.removal.is_some());
     let mut dependents = Dependents::default();
-    for service in ending {
+    for service in services.cloned().collect::<Vec<_>>() {
         let waits = dependents.are_stopping(draft.state(), &service);
         let tasks: Vec<Arc<Task>> = draft.state().service_tasks(&service.id).cloned().collect();
         for task in tasks {
-            if must_end(&service, &task) && !(waits && is_in_use(draft.state(), &task)) {
-                end(draft, &service, &task);
+            if !is_on_node(&task) {
+                slot::withdraw(draft, &task);
+            } else if !(waits && is_in_use(draft.state(), &task)) {
+                draft.desire(&task, DesiredState::Remove, service.removal.as_ref());
             }
         }
     }
-}
-
-/// [Suspends](slot::suspend) each of these live tasks once its dependents among them have stopped.
-pub(super) fn suspend_in_order(draft: &mut Draft<'_>, tasks: &[Arc<Task>], reason: &str) {
-    let ids: BTreeSet<&TaskId> = tasks.iter().map(|task| &task.id).collect();
-    let mut dependents = Dependents::default();
-    for task in tasks {
-        let state = draft.state();
-        let waits = task.desired == DesiredState::Running
-            && state.service_of(task).is_some_and(|service| {
-                dependents.any_running(state, service, |other, it| {
-                    other.spec.name != service.spec.name && ids.contains(&it.id)
-                })
-            });
-        if !waits {
-            slot::suspend(draft, task, reason.to_owned());
-        }
-    }
-}
-
-fn end(draft: &mut Draft<'_>, service: &Service, task: &Task) {
-    if !is_on_node(task) {
-        return slot::withdraw(draft, task);
-    }
-    match &service.removal {
-        Some(request) => draft.desire(task, DesiredState::Remove, Some(request)),
-        None => draft.desire(task, DesiredState::Shutdown, Some(&service.stop)),
-    }
-}
-
-/// Returns whether a task must be stopped. A container that was created but not started is not
-/// affected by a stop, unless it is part of a scheduled run: nothing would start it later, and the
-/// run would never end.
-fn must_end(service: &Service, task: &Task) -> bool {
-    if service.removal.is_some() {
-        return true;
-    }
-    let is_due = task.desired == DesiredState::Running
-        || task.desired == DesiredState::Ready && service.is_scheduled();
-    service.stopped_slots.contains(&task.slot) && is_due && !task.status.state.is_terminal()
 }
 
 /// Returns whether the task is being stopped, or will be.
@@ -108,6 +65,15 @@ impl Dependents {
     /// Returns whether a direct or indirect dependent of the service has yet to stop.
     pub(super) fn are_stopping(&mut self, state: &State, service: &Service) -> bool {
         self.any_running(state, service, is_ending)
+    }
+
+    /// Returns whether a direct or indirect dependent of the service has yet to stop for a drain or a copy.
+    pub(super) fn are_suspending(&mut self, state: &State, service: &Service) -> bool {
+        self.any_running(state, service, |other, task| {
+            let row = state.slot(&other.id, task.slot);
+            other.spec.name != service.spec.name
+                && row.is_some_and(|row| row.holds.iter().any(|hold| *hold != Hold::Successor))
+        })
     }
 
     /// Returns whether a direct or indirect dependent of the service has a running task that matches.

@@ -23,14 +23,14 @@ use wharfie_model::data::Data;
 use wharfie_model::id::{ContainerId, NodeId};
 use wharfie_model::node::{Node, NodeState};
 use wharfie_model::service::Service;
-use wharfie_model::task::{DesiredState, Task, TaskState, WaitsFor};
+use wharfie_model::slot::Hold;
+use wharfie_model::task::{DesiredState, Task, TaskState};
 use wharfie_model::time::Timestamp;
 use wharfie_model::volume::{Volume, VolumeCopy};
 
 use super::colocation::Ties;
 use super::data::{self, sharing};
-use super::slot::{self, RerunCause};
-use super::{allocate, own_volumes, place, stop};
+use super::{allocate, own_volumes, place, slot};
 use crate::assignment::joined_containers;
 use crate::assignment::spec_of;
 use crate::backups::before_update;
@@ -62,6 +62,16 @@ pub(super) fn pass(draft: &mut Draft<'_>) -> Option<Timestamp> {
             }
         }
     }
+    slot::release_holds(draft, |state, hold, owner| {
+        let Hold::Copy(name) = hold else {
+            return false;
+        };
+        let is_copied = state
+            .volumes
+            .get(name)
+            .is_some_and(|volume| volume.copy.is_some());
+        !(is_copied && owner.is_some_and(|owner| holds_back(state, owner, name)))
+    });
     next_expiry
 }
 
@@ -72,22 +82,21 @@ fn has_expired(copy: &VolumeCopy, now: Timestamp) -> bool {
     left.is_zero() || left > COPY_LEASE
 }
 
-/// Stops the containers, and adds their next runs, which wait for the end of the copy.
+/// Holds the volume's containers until the end of the copy.
 fn stop_users(draft: &mut Draft<'_>, volume: &str) {
-    let reason = format!("volume {volume} is being copied");
-    let mut live = Vec::new();
     for task in affected(draft.state(), volume) {
-        if must_finish(draft.state(), &task) || is_only_created(draft.state(), &task) {
-            continue;
-        }
-        if slot::is_live(&task) {
-            live.push(task);
-        } else if was_stopped(draft.state(), &task) {
-            let cause = RerunCause::User(WaitsFor::UnfailedDependencies);
-            slot::rerun(draft, &task, DesiredState::Running, cause, &reason);
+        let state = draft.state();
+        let is_stopped = state
+            .service_of(&task)
+            .is_none_or(|service| service.stopped_slots.contains(&task.slot));
+        if !is_stopped
+            && !task.status.state.is_terminal()
+            && !must_finish(state, &task)
+            && slot::is_latest_run(state, &task)
+        {
+            slot::hold(draft, &task, Hold::Copy(volume.to_owned()));
         }
     }
-    stop::suspend_in_order(draft, &live, &reason);
 }
 
 /// Returns whether this is a job, migration or one-off command that its node is running or
@@ -99,27 +108,12 @@ pub fn must_finish(state: &State, task: &Task) -> bool {
         && slot::must_not_repeat(state, task)
 }
 
-/// Returns whether the container has not been told to start, and no update is about to swap it for
-/// a running one. A copy leaves it alone, and [holds back](holds_back) its start.
-fn is_only_created(state: &State, task: &Task) -> bool {
-    let waits_for_user = || {
-        (state.service_of(task)).is_some_and(|service| service.stopped_slots.contains(&task.slot))
-    };
-    // A completed migration stays in the slot until its successor has completed too.
-    let is_alone = || {
-        state.service_tasks(&task.service).all(|other| {
-            other.slot != task.slot || other.id == task.id || other.status.state.is_terminal()
-        })
-    };
-    task.desired == DesiredState::Ready && (waits_for_user() || is_alone())
-}
-
 /// Returns whether a copy must wait for this user of its volume: until it has stopped or, if it
 /// [must finish](must_finish), until it is running and can be paused. The creation of a container
 /// must finish too, since it may fill the volume.
 pub fn delays_copy(state: &State, task: &Task) -> bool {
     let can_be_paused = task.status.state == TaskState::Running && must_finish(state, task);
-    let is_idle = task.status.state == TaskState::Ready && is_only_created(state, task);
+    let is_idle = task.status.state == TaskState::Ready && task.desired == DesiredState::Ready;
     slot::is_live(task) && !can_be_paused && !is_idle
 }
 
@@ -270,22 +264,6 @@ pub fn stranded(state: &State, volume: &str, to: &NodeId) -> Option<Arc<Task>> {
             && task.desired != DesiredState::Remove
             && task.node.as_ref() != Some(to)
     })
-}
-
-/// Returns whether the task was stopped even though its service wants it to run, and can run again
-/// without repeating its work.
-fn was_stopped(state: &State, task: &Task) -> bool {
-    let Some(service) = state.service_of(task) else {
-        return false;
-    };
-    let last = slot::last(state, service, task.slot);
-    task.status.state == TaskState::Shutdown
-        && task.desired != DesiredState::Remove
-        && last.is_some_and(|last| last.id == task.id)
-        && service.removal.is_none()
-        && (task.version == service.version || service.rollout.has_ended())
-        && !service.stopped_slots.contains(&task.slot)
-        && !(slot::has_run(task) && slot::must_not_repeat(state, task))
 }
 
 /// Lets the former node of a moved volume delete its copy, once no container is waiting to be

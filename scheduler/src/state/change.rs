@@ -19,6 +19,7 @@ use wharfie_model::network::Network;
 use wharfie_model::node::Node;
 use wharfie_model::plugin::Plugin;
 use wharfie_model::service::Service;
+use wharfie_model::slot::Slot;
 use wharfie_model::source::Source;
 use wharfie_model::stack::StackRecord;
 use wharfie_model::task::{DesiredState, StopRequest, Task, TaskStatus};
@@ -63,7 +64,10 @@ pub enum Change {
     SetSource(Arc<Source>),
     RemoveSource(String),
     SetService(Arc<Service>),
+    /// Also removes its slots.
     RemoveService(ServiceId),
+    SetSlot(Arc<Slot>),
+    RemoveSlot(ServiceId, u32),
     SetNetwork(Arc<Network>),
     RemoveNetwork(NetworkId),
     /// The last automatically allocated address of the network.

@@ -17,7 +17,7 @@ use wharfie_model::source::{Source, SourceStatus};
 use wharfie_model::time::Timestamp;
 use wharfie_model::volume::Volume;
 
-use super::{State, Table};
+use super::{SharedMap, State, Table};
 
 impl State {
     /// Returns a digest that changes with everything that users have asked for. It is only
@@ -32,6 +32,7 @@ impl State {
             at: Timestamp::EPOCH,
             steady_since: Timestamp::EPOCH,
             tasks_created: 0,
+            slots: SharedMap::new(),
             tasks: Table::new(),
             task_histories: Table::new(),
             unclean_stops: Arc::default(),
@@ -51,6 +52,11 @@ impl State {
         let mut hasher = DefaultHasher::new();
         serde_json::to_vec(&lasting)?.hash(&mut hasher);
         self.container_names().hash(&mut hasher);
+        for slot in self.slots.values().flat_map(|slots| slots.values()) {
+            for hold in slot.holds.iter().filter(|hold| hold.is_by_user()) {
+                (&slot.service, slot.number, hold).hash(&mut hasher);
+            }
+        }
         // A restore needs to know that a volume has snapshots, but finds the latest one itself.
         for volume in self.volumes.values() {
             volume.backup_status().latest.is_some().hash(&mut hasher);

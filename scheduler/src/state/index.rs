@@ -27,6 +27,7 @@ use wharfie_model::id::{ContainerId, NetworkId, NodeId, ServiceId, TaskId};
 use wharfie_model::network::Network;
 use wharfie_model::node::{Availability, Node, NodeStatus};
 use wharfie_model::service::{Service, ServiceMode};
+use wharfie_model::slot::Slot;
 use wharfie_model::task::{DesiredState, HealthStatus, Task, TaskState};
 
 use super::reads::Watcher;
@@ -67,6 +68,9 @@ pub(super) struct ServiceEntry {
     pub(super) slots: Table<u32, Task>,
     /// Number of unsettled tasks.
     unsettled: usize,
+    /// Number of rows of slots, and of those with a successor or a hold.
+    slot_rows: usize,
+    busy_slots: usize,
 }
 
 /// Data of a node with tasks.
@@ -197,6 +201,7 @@ impl Index {
         set_membership(&mut self.unsettled, &row.id, false);
         if let Some(known) = self.services.get_mut(&row.id) {
             known.row = None;
+            (known.slot_rows, known.busy_slots) = (0, 0);
             known.unsettled = known.tasks.len();
             if known.tasks.is_empty() {
                 self.services.remove(&row.id);
@@ -207,6 +212,21 @@ impl Index {
     pub(super) fn set_network(&mut self, before: Option<&Network>, after: Option<&Network>) {
         let entry = |row: &Network| (row.spec.name.clone(), row.id.clone());
         regroup(&mut self.networks, before.map(entry), after.map(entry));
+    }
+
+    /// Updates the index after a slot's row was added, replaced or removed.
+    pub(super) fn set_slot(&mut self, id: &ServiceId, before: Option<&Slot>, row: Option<&Slot>) {
+        let busy = |slot: Option<&Slot>| usize::from(slot.is_some_and(|slot| !slot.is_at_rest()));
+        if let Some(known) = self
+            .services
+            .get_mut(id)
+            .filter(|known| known.row.is_some())
+        {
+            known.slot_rows =
+                known.slot_rows + usize::from(row.is_some()) - usize::from(before.is_some());
+            known.busy_slots = known.busy_slots + busy(row) - busy(before);
+            set_membership(&mut self.unsettled, id, !known.is_settled());
+        }
     }
 
     /// `row` is `None` for a removed node.
@@ -429,6 +449,8 @@ impl ServiceEntry {
         };
         let last = self.slots.last().map_or(0, |(slot, _)| *slot);
         self.unsettled == 0
+            && self.busy_slots == 0
+            && self.slot_rows == self.slots.len()
             && row.removal.is_none()
             && row.restart.is_none()
             && !row.is_rebalancing()

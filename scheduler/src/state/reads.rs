@@ -93,6 +93,7 @@ impl State {
             stacks: watcher.table(&before.stacks, &self.stacks),
             sources: watcher.table(&before.sources, &self.sources),
             services: watcher.table(&before.services, &self.services),
+            slots: watcher.table(&before.slots, &self.slots),
             tasks: watcher.table(&before.tasks, &self.tasks),
             task_histories: watcher.table(&before.task_histories, &self.task_histories),
             networks: watcher.table(&before.networks, &self.networks),

@@ -11,6 +11,7 @@ use wharfie_model::lease::Leases;
 use wharfie_model::network::{Attachment, Network, NetworkSpec};
 use wharfie_model::rollout::Rollout;
 use wharfie_model::service::{AnonymousVolumes, Service, ServiceMode, ServiceSpec};
+use wharfie_model::slot::{Cause, Slot, Successor};
 use wharfie_model::task::{
     DesiredState, Health, StopRequest, Task, TaskState, TaskStatus, WaitsFor,
 };
@@ -36,6 +37,36 @@ pub fn draw(shorthand: &str) -> State {
     let mut state = State::default();
     let batch = Batch {
         changes,
+        ..Batch::default()
+    };
+    state.apply(&batch).unwrap();
+    with_slots(state)
+}
+
+/// Adds the slots of drawn tasks. The first container of a slot is its owner, and a later one its successor.
+pub fn with_slots(mut state: State) -> State {
+    let mut slots = BTreeMap::new();
+    for task in state
+        .tasks
+        .values()
+        .filter(|task| task.desired != DesiredState::Remove)
+    {
+        let new = || Slot::new(task.service.clone(), task.slot);
+        let slot = slots.entry((&task.service, task.slot)).or_insert_with(new);
+        if *slot.owner.get_or_insert_with(|| task.container.clone()) != task.container {
+            slot.successor = Some(Successor {
+                container: task.container.clone(),
+                cause: Cause::Update,
+            });
+        }
+    }
+    let batch = Batch {
+        base: state.version,
+        changes: slots
+            .into_values()
+            .map(Arc::new)
+            .map(Change::SetSlot)
+            .collect(),
         ..Batch::default()
     };
     state.apply(&batch).unwrap();

@@ -65,6 +65,7 @@ pub mod schedule;
 pub mod scope;
 pub mod service;
 pub mod sha256;
+pub mod slot;
 pub mod sorted_json;
 pub mod source;
 pub mod source_ranges;

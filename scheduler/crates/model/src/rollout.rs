@@ -120,9 +120,10 @@ pub struct Rollout {
     /// The slots that a finished rollout skipped, because their nodes were down or they were stopped.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub skipped_slots: BTreeSet<u32>,
-    /// The slots whose old containers were lost with their nodes during the update.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub lost_slots: BTreeSet<u32>,
+    /// The last version that has been deployed with at least one container. Further replicas of it do not wait for
+    /// migrations again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deployed_version: Option<u64>,
     /// Versions that were superseded before their migrations or `pre_start` steps had completed. Their
     /// containers never start.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -249,7 +250,6 @@ impl Rollout {
         self.ended_at = None;
         self.is_promoted = false;
         self.skipped_slots.clear();
-        self.lost_slots.clear();
         self.held_slots.clear();
         self.with_sidecars.clear();
     }

@@ -13,11 +13,13 @@ use wharfie_model::autoscale::{Autoscale, ScalingCause, ScalingStep};
 use wharfie_model::autoscale_check;
 use wharfie_model::service::{Service, ServiceMode, ServiceSpec};
 use wharfie_model::stack::Stack;
+use wharfie_model::task::{Task, WaitsFor};
 use wharfie_model::time::Timestamp;
 
 use crate::control_plane::command::DeployOptions;
 use crate::control_plane::error::CommandError;
-use crate::state::State;
+use crate::reconcile::slot;
+use crate::state::{Draft, State};
 
 pub(in crate::control_plane) const SCALED_BY_USER: &str = "scaled by the user";
 
@@ -93,17 +95,24 @@ pub(super) fn wake(spec: &mut ServiceSpec) {
     }
 }
 
+/// Gives the update of a sleeping service a container to replace, which keeps serving if the update fails.
+pub(super) fn start_previous_version(draft: &mut Draft<'_>, old: &Service, new: &Service) {
+    let was_deployed = old.rollout.deployed_version == Some(old.version);
+    if was_deployed
+        && new.rollout.previous == Some(old.version)
+        && slot::last(draft.state(), new, 1).is_none()
+    {
+        let container = Task {
+            waits_for: WaitsFor::UnfailedDependencies,
+            ..slot::new_container(draft, old, 1, None, None)
+        };
+        slot::fill(draft, container);
+    }
+}
+
 /// Records how a deployment has changed the number of replicas.
 pub(super) fn record(old: &Service, new: &mut Service, options: &DeployOptions, at: Timestamp) {
     let is_updated = new.version != old.version;
-    if is_updated && old.is_asleep() {
-        // No old container is left to keep, so a failed update has to bring them back.
-        let slots = match new.spec.mode {
-            ServiceMode::Replicated { replicas } => replicas,
-            _ => 0,
-        };
-        new.rollout.lost_slots.extend(1..=slots);
-    }
     let Some(((_, from), (_, to))) = old.spec.autoscaled().zip(new.spec.autoscaled()) else {
         return new.scaling_steps.clear();
     };

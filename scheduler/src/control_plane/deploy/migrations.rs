@@ -19,9 +19,8 @@ use wharfie_model::service::{DependencyCondition, Service};
 use wharfie_model::task::{DesiredState, Task, TaskState, WaitsFor};
 
 use crate::control_plane::services::is_up;
-use crate::reconcile::data::anonymous;
-use crate::reconcile::slot;
-use crate::state::{Change, Draft, State};
+use crate::reconcile::{data, slot};
+use crate::state::{Draft, State};
 
 /// Adds a run for each `selected` migration that is due. The services have their new definitions already.
 pub(in crate::control_plane) fn run_due(
@@ -68,7 +67,7 @@ pub(in crate::control_plane) fn run_due(
     }
     for (migration, task) in due {
         if is_stranded(draft.state(), migration, &task) {
-            slot::dismiss(draft, migration, &task, DesiredState::Remove);
+            slot::dismiss(draft, migration, &task);
         } else if task.version == migration.version {
             slot::run_again(
                 draft,
@@ -96,8 +95,8 @@ pub(super) fn supersede(draft: &mut Draft<'_>, before: &State, service: &mut Ser
     };
     let tasks = || (before.service_tasks(&old.id)).filter(|task| task.version == old.version);
     for task in tasks().filter(|task| slot::is_held_back(task)) {
-        if !anonymous::is_last_record(before, old, task) {
-            draft.push(Change::RemoveTask(task.id.clone()));
+        if !(slot::is_owner(before, task) && data::keeps_anonymous_volumes(old, task)) {
+            slot::dismiss(draft, old, task);
         }
     }
     if !old.rollout.goes_back() && !tasks().any(|task| slot::has_run(task)) {

@@ -275,27 +275,19 @@ pub(in crate::control_plane) fn replace_created(draft: &mut Draft<'_>, service: 
     let Some(service) = state.service(&service.id).cloned() else {
         return;
     };
-    let has_container_to_keep = |task: &Arc<Task>| {
-        state.service_tasks(&service.id).any(|other| {
-            let was_retired = (other.stop.as_ref()).is_some_and(|stop| stop.drain.is_some());
-            other.slot == task.slot
-                && other.version == service.version
-                && other.desired != DesiredState::Remove
-                && slot::is_latest_run(state, other)
-                && !was_retired
-        })
+    let is_outdated = |task: &&Arc<Task>| {
+        task.desired == DesiredState::Ready
+            && !task.status.state.is_terminal()
+            && task.version != service.version
+            && service.stopped_slots.contains(&task.slot)
+            && slot::owner(state, &service, task.slot)
+                .is_none_or(|owner| owner.version != service.version)
     };
-    let (surplus, outdated): (Vec<Arc<Task>>, Vec<Arc<Task>>) = (state.service_tasks(&service.id))
-        .filter(|task| task.desired == DesiredState::Ready && !task.status.state.is_terminal())
-        .filter(|task| task.version != service.version)
-        .filter(|task| service.stopped_slots.contains(&task.slot) && !service.is_scheduled())
-        .cloned()
-        .partition(has_container_to_keep);
-    for task in surplus {
-        slot::dismiss(draft, &service, &task, DesiredState::Remove);
+    let outdated = slot::last_tasks(state, &service).filter(is_outdated);
+    let slots: BTreeSet<u32> = outdated.map(|task| task.slot).collect();
+    if !service.is_scheduled() {
+        create_slots(draft, &service, &slots, service.version);
     }
-    let slots: BTreeSet<u32> = outdated.iter().map(|task| task.slot).collect();
-    create_slots(draft, &service, &slots, service.version);
 }
 
 /// Gives the stopped slots containers of the current version, as `--no-start` does. Removed

@@ -135,7 +135,7 @@ fn redefine(draft: &mut Draft<'_>, step: &Service, spec: ServiceSpec) {
     }
     draft.push(Change::SetService(Arc::new(changed)));
     for task in unfinished {
-        slot::dismiss(draft, step, &task, DesiredState::Remove);
+        slot::dismiss(draft, step, &task);
     }
 }
 

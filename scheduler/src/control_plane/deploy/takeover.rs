@@ -26,7 +26,7 @@ use crate::control_plane::command::DeployOptions;
 use crate::control_plane::error::CommandError;
 use crate::control_plane::{replacement, services};
 use crate::reconcile::allocate::lease;
-use crate::reconcile::{data, own_volumes};
+use crate::reconcile::{data, own_volumes, slot};
 use crate::state::{Change, Draft, State};
 
 /// # Errors
@@ -172,7 +172,10 @@ fn become_service(draft: &mut Draft<'_>, stack: &Stack, containers: &BTreeMap<u3
             restore_anonymous_volumes(draft, stack, container, own);
         }
         stopped_slots.extend((!container.stopped_slots.is_empty()).then_some(slot));
-        move_runs(draft, container, first, slot);
+        slot::transfer(draft, container, first, slot);
+        if container.id != first.id {
+            draft.push(Change::RemoveService(container.id.clone()));
+        }
     }
     let spec = ServiceSpec {
         mode: ServiceMode::Replicated { replicas },
@@ -183,28 +186,6 @@ fn become_service(draft: &mut Draft<'_>, stack: &Stack, containers: &BTreeMap<u3
         service.spec = Arc::new(spec);
         service.stopped_slots = stopped_slots;
     });
-}
-
-/// Moves the runs of a standalone container to a slot of another service, or of its own service.
-fn move_runs(draft: &mut Draft<'_>, container: &Service, service: &Service, slot: u32) {
-    let runs = draft.state().service_tasks(&container.id).cloned();
-    let is_moved = |run: &Arc<Task>| run.service != service.id || run.slot != slot;
-    let runs: Vec<Arc<Task>> = runs.filter(is_moved).collect();
-    // The state's indexes assume that a task's service and slot never change.
-    for run in &runs {
-        draft.push(Change::RemoveTask(run.id.clone()));
-    }
-    for run in runs {
-        draft.set_task(Task {
-            service: service.id.clone(),
-            version: service.version,
-            slot,
-            ..Task::clone(&run)
-        });
-    }
-    if container.id != service.id {
-        draft.push(Change::RemoveService(container.id.clone()));
-    }
 }
 
 /// Returns whether this is an anonymous volume that the container mounts only by its generated

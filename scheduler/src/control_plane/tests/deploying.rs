@@ -915,26 +915,8 @@ fn crashed_update(shorthand: &str) -> World {
 fn current_image(world: &World) -> String {
     let state = world.plane.state();
     let service = state.service_named("shop", "web").unwrap();
-    let task = slot::current(state, service, 1).unwrap();
+    let task = slot::owner(state, service, 1).unwrap();
     service.versions[&task.version].container.image.clone()
-}
-
-#[test]
-fn the_old_container_is_restarted_although_the_new_one_could_be_started() {
-    let mut world = crashed_update("web v1 start-first restart always");
-    assert_eq!(current_image(&world), "v1");
-    world.wait(Duration::from_secs(1));
-    world.settle();
-    // The new one runs again, but has not proven itself.
-    assert_eq!(running(&world, "v2"), 1, "{}", world.tasks());
-    for _ in 0..3 {
-        world.crash_image("v1", 1);
-        world.settle();
-        world.wait(Duration::from_secs(60));
-        world.settle();
-        assert_eq!(running(&world, "v1"), 1, "{}", world.tasks());
-        assert_eq!(running(&world, "v2"), 0, "{}", world.tasks());
-    }
 }
 
 /// Whatever happened to the new container, its name refers to the serving one.

@@ -69,10 +69,10 @@ fn standalone_aliases<'a>(service: &'a Service, network: &str) -> &'a [String] {
 /// Records the addresses of a container that is being removed or renamed, unless it has a successor.
 pub(crate) fn record_container(draft: &mut Draft<'_>, task: &Task) {
     let state = draft.state();
-    let last = state.slots(&task.service).get(&task.slot);
     let Some(service) = state.service_of(task) else {
         return;
     };
+    let last = slot::last(state, service, task.slot);
     let has_successor = last.is_some_and(|last| last.container != task.container);
     if has_successor || service.is_one_off() {
         return;

@@ -1,8 +1,7 @@
 //! Executes the stored moves, one at a time for each service.
 //!
-//! A move only adds a container to its slot. The [`rollout`] pass then hands the slot over as in a
-//! drain: it drains and stops the old container once the new one has passed its monitoring period.
-//! Until then the move can be given up, by removing the new container.
+//! A move only requests a successor for its [`slot`], which takes over once it has passed its monitoring period.
+//! Until then the move can be given up.
 //!
 //! This pass runs before those that would restart the new container, or replace it elsewhere.
 
@@ -13,7 +12,8 @@ use wharfie_model::id::{ContainerId, ServiceId};
 use wharfie_model::node::Node;
 use wharfie_model::rebalance::{Move, MoveStage};
 use wharfie_model::service::Service;
-use wharfie_model::task::{DesiredState, StopRequest, Task, TaskState, WaitsFor};
+use wharfie_model::slot::Cause;
+use wharfie_model::task::{DesiredState, Task, TaskState, WaitsFor};
 use wharfie_model::time::Timestamp;
 
 use super::status::node_name;
@@ -104,17 +104,16 @@ fn start(draft: &mut Draft<'_>, service: &Service, next: &Move) -> Step {
         Ok(old) => old,
         Err(reason) => return enter(draft, service, next, canceled(reason)),
     };
-    let desired = DesiredState::Running;
     // The node then waits for the container's ports and watches for its exit, as in an update.
     let replaces = Some(&*old);
-    let mut new = slot::make(draft, service, next.slot, desired, replaces, Some(&next.to));
+    let mut new = slot::new_container(draft, service, next.slot, replaces, Some(&next.to));
     // It replaces a running container.
     new.waits_for = WaitsFor::Nothing;
     let stage = MoveStage::Starting {
         old: old.container.clone(),
         new: new.container.clone(),
     };
-    draft.set_task(new);
+    slot::request_successor(draft, service, new, Cause::Move);
     enter(draft, service, next, stage)
 }
 
@@ -177,7 +176,7 @@ fn watch(
     if !slot::is_wanted(state, service, open.slot) {
         return give_up(draft, service, open, new, canceled(SERVICE_CHANGED));
     }
-    if stop_request(service, open).is_some() {
+    if service.removal.is_some() || service.stopped_slots.contains(&open.slot) {
         return give_up(draft, service, open, new, canceled("it was stopped"));
     }
     let Some(new_run) = state
@@ -190,21 +189,17 @@ fn watch(
         );
         return give_up(draft, service, open, new, MoveStage::Failed { reason });
     };
-    let old_run = state.container(old);
-    if !old_run.is_some_and(|it| is_running(it) && slot::is_serving(it)) {
-        if slot::takes_requests(state, new_run) {
-            return enter(
-                draft,
-                service,
-                open,
-                MoveStage::Stopping { old: old.clone() },
-            );
-        }
+    if slot::is_owner(state, new_run) {
+        return enter(
+            draft,
+            service,
+            open,
+            MoveStage::Stopping { old: old.clone() },
+        );
+    }
+    let serves = |run: &Arc<Task>| slot::takes_requests(state, run);
+    if !state.container(old).is_some_and(serves) && !serves(new_run) {
         let stage = canceled("the old container has stopped serving");
-        // A backup or a new network stops both containers, and gives only the last one another run.
-        if old_run.is_some_and(|it| is_superseded(it)) {
-            return enter(draft, service, open, stage);
-        }
         return give_up(draft, service, open, new, stage);
     }
     if let Some(reason) = interruption(state, service, new_run) {
@@ -259,7 +254,7 @@ fn failure(draft: &Draft<'_>, service: &Service, open: &Move, new: &Task) -> Opt
     is_overdue.then(|| "the new container did not begin to serve in time".to_owned())
 }
 
-/// Removes the new container. The old one then is the last of its slot again.
+/// Removes the new container, unless it has taken over.
 fn give_up(
     draft: &mut Draft<'_>,
     service: &Service,
@@ -267,12 +262,9 @@ fn give_up(
     new: &ContainerId,
     stage: MoveStage,
 ) -> Step {
-    let runs: Vec<Arc<Task>> = draft.state().container_tasks(new).cloned().collect();
-    for run in runs {
-        match stop_request(service, open) {
-            Some(request) => draft.desire(&run, DesiredState::Remove, Some(request)),
-            None => slot::dismiss(draft, service, &run, DesiredState::Remove),
-        }
+    let successor = slot::successor(draft.state(), service, open.slot);
+    if service.removal.is_none() && successor.is_some_and(|task| task.container == *new) {
+        slot::discard_successor(draft, service, open.slot);
     }
     enter(draft, service, open, stage)
 }
@@ -299,20 +291,10 @@ fn enter(draft: &mut Draft<'_>, service: &Service, open: &Move, stage: MoveStage
     Step::Advanced
 }
 
-/// Returns how a user has asked to stop the slot, if so.
-fn stop_request<'a>(service: &'a Service, open: &Move) -> Option<&'a StopRequest> {
-    let is_stopped = service.stopped_slots.contains(&open.slot);
-    (service.removal.as_ref()).or(is_stopped.then_some(&service.stop))
-}
-
 fn canceled(reason: impl Into<String>) -> MoveStage {
     MoveStage::Canceled {
         reason: reason.into(),
     }
-}
-
-fn is_running(task: &Task) -> bool {
-    task.desired == DesiredState::Running && !task.status.state.is_terminal()
 }
 
 fn is_stopping(state: &State, task: &Task) -> bool {

@@ -66,21 +66,10 @@ pub(crate) fn hold(draft: &mut Draft<'_>, service: &Service) {
     held.stopped_slots.extend(&slots);
     held.rollout.held_slots = slots;
     draft.push(Change::SetService(Arc::new(held.clone())));
-    for (number, node) in layout {
-        let state = draft.state();
-        let tasks: Vec<Arc<Task>> = (state.service_tasks(&held.id))
-            .filter(|task| task.slot == number && task.desired != DesiredState::Remove)
-            .cloned()
-            .collect();
-        let is_back =
-            |task: &Arc<Task>| task.version == held.version && slot::is_latest_run(state, task);
-        if tasks.iter().any(is_back) {
-            for task in tasks.iter().filter(|task| task.version != held.version) {
-                slot::dismiss(draft, &held, task, DesiredState::Remove);
-            }
-        } else if let Some(last) = tasks.last() {
-            let desired = DesiredState::Ready;
-            slot::make(draft, &held, number, desired, Some(&**last), node.as_ref());
+    for number in layout.into_keys() {
+        let owner = slot::owner(draft.state(), &held, number);
+        if owner.is_some_and(|owner| owner.version != held.version) {
+            slot::create(draft, &held, number, held.version);
         }
     }
 }

@@ -9,9 +9,10 @@
 //! and the scheduler whether there is room for both.
 
 use wharfie_model::service::{Service, ServiceSpec, UpdateOrder};
+use wharfie_model::task::TaskState;
 use wharfie_model::update_order::StopFirstReason;
 
-use super::slots::Slot;
+use super::slots::{Slot, failure};
 use crate::reconcile::allocate::virtual_ip;
 use crate::reconcile::{place, slot};
 use crate::state::State;
@@ -28,6 +29,7 @@ pub fn of_service(service: &Service) -> UpdateOrder {
 pub(super) fn of_slot(state: &State, service: &Service, slot: &Slot) -> UpdateOrder {
     match reason(state, service, slot) {
         Some(_) => UpdateOrder::StopFirst,
+        None if !is_worth_keeping(state, service, slot) => UpdateOrder::StopFirst,
         None if service.has_automatic_update() && changes_node(slot) => UpdateOrder::StartFirst,
         None => of_service(service),
     }
@@ -72,6 +74,19 @@ pub(crate) fn reason_to_stop_before_move(state: &State, service: &Service) -> Op
         !service.has_automatic_update() && of_service(service) == UpdateOrder::StopFirst;
     (reason.map(|it| it.to_string()))
         .or_else(|| is_chosen.then(|| "its `update_config` has the order `stop-first`".to_owned()))
+}
+
+/// Returns whether the owner should run until its successor has proven itself. One that has failed in a version that
+/// was never deployed is of no use. Of one that its node has not reported yet, it is not known whether it has data.
+fn is_worth_keeping(state: &State, service: &Service, slot: &Slot) -> bool {
+    slot.owner.as_ref().is_some_and(|owner| {
+        let was_deployed =
+            owner.version == slot.version || Some(owner.version) == service.rollout.previous;
+        let is_unknown = slot::is_live(owner)
+            && owner.status.state < TaskState::Ready
+            && !slot::has_container_run(state, owner);
+        !is_unknown && (was_deployed || slot::is_serving(owner) || failure(state, owner).is_none())
+    })
 }
 
 /// Returns whether the slot keeps its version, and moves to another node.

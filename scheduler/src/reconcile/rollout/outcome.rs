@@ -18,7 +18,6 @@
 use wharfie_model::quantity::plural;
 use wharfie_model::rollout::{PhaseStart, RolloutPhase, RolloutReason};
 use wharfie_model::service::{FailureAction, Service};
-use wharfie_model::task::HealthStatus;
 use wharfie_model::time::Timestamp;
 
 use super::cycles::break_cycles;
@@ -221,15 +220,10 @@ impl SlotTally {
         }
         let has_old_containers = slots.iter().any(|slot| {
             let mut old = slot.old.iter();
-            slot.new.is_none()
-                || old.any(|task| task.version != service.version)
-                || keeps_old_container_down(service, slot)
+            slot.new.is_none() || old.any(|task| task.version != service.version)
         });
-        // Without a container to keep, pausing is pointless while the new ones may still recover. A
-        // container that was lost with its node is restored by the pause.
-        let is_lenient = service.has_automatic_update()
-            && !has_old_containers
-            && service.rollout.lost_slots.is_empty();
+        // Without a container to keep, pausing is pointless while the new ones may still recover.
+        let is_lenient = service.has_automatic_update() && !has_old_containers;
         let counts = |failure: &&SlotFailure| !is_lenient || failure.recovery == Recovery::None;
         let counted: Vec<&SlotFailure> = self.failures.iter().filter(counts).collect();
         let first = counted.first()?;
@@ -242,23 +236,6 @@ impl SlotTally {
             cause: first.cause,
         })
     }
-}
-
-/// Returns whether a failing new container keeps an old one from restarting, after a crash or a
-/// reboot during the update. The new container's first exit may be due to the same reboot.
-fn keeps_old_container_down(service: &Service, slot: &Slot) -> bool {
-    let (Some(old), Some(new)) = (&slot.predecessor, &slot.new) else {
-        return false;
-    };
-    let was_serving = old.stop.is_none()
-        && old.status.at >= service.rollout.started_at
-        && old.version != service.version;
-    let health = new.status.health.as_ref();
-    let exits = new.restarts + u32::from(new.status.state.is_terminal());
-    was_serving
-        && service.rollout.previous == Some(old.version)
-        && service.rollout.is_unfinished_update()
-        && (exits > 1 || health.is_some_and(|it| it.status == HealthStatus::Unhealthy))
 }
 
 /// Returns the service with the outcome of its rollout applied, or `None` while the rollout is in

@@ -4,10 +4,8 @@
 //! slot 1:  old (version 3) ✔   new (version 4) ✔        Monitored, then Updated
 //! slot 2:  old (version 3)     new (version 4) starting InProgress
 //! slot 3:  old (version 3)                              NotStarted
-//! slot 4:  old (version 3)     newer (version 4)        rollback to version 3: the newer one is removed
 //! ```
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +14,8 @@ use wharfie_model::node::{Availability, Node, NodeState, NodeStatus};
 use wharfie_model::quantity::plural;
 use wharfie_model::rollout::{MIN_RUN, RolloutPhase};
 use wharfie_model::service::{Service, UpdateOrder};
-use wharfie_model::task::{DesiredState, HealthStatus, Task, TaskState, WaitsFor};
+use wharfie_model::slot::{Cause, Slot as SlotRow};
+use wharfie_model::task::{DesiredState, HealthStatus, Task, TaskState};
 use wharfie_model::time::Timestamp;
 
 use super::order;
@@ -48,14 +47,13 @@ pub(super) struct Slot {
     pub(super) number: u32,
     /// The slot's current target version.
     pub(super) version: u64,
-    /// The last container of the target version.
+    /// The container of the target version: the successor, or otherwise the owner.
     pub(super) new: Option<Arc<Task>>,
     /// Older containers that are running or may be.
     pub(super) old: Vec<Arc<Task>>,
-    /// Tasks of newer versions, which a rollback removes.
-    pub(super) newer: Vec<Arc<Task>>,
-    /// The last older container, running or not.
-    pub(super) predecessor: Option<Arc<Task>>,
+    pub(super) owner: Option<Arc<Task>>,
+    /// Whether the slot serves only through the successor of an earlier update, which must not be discarded yet.
+    pub(super) awaits_successor: bool,
     /// Reason why a container of the right version must leave its node.
     pub(super) displaced: Option<IneligibleReason>,
     /// Whether the new container is good only once it has completed, rather than while it runs.
@@ -79,12 +77,11 @@ impl Slot {
     /// Returns whether no node runs the slot, and no update is in progress. Nothing suggests that this
     /// will change, so a drain does not wait for it.
     pub(super) fn is_evicted(&self, service: &Service) -> bool {
-        let is_refused = |new: &Arc<Task>| {
-            new.status.state == TaskState::Pending && new.status.is_unschedulable()
-        };
         let is_updating =
             !service.rollout.has_ended() && service.rollout.phase != RolloutPhase::Deploying;
-        !is_updating && self.old.is_empty() && self.new.as_ref().is_some_and(is_refused)
+        !is_updating
+            && self.old.is_empty()
+            && self.new.as_ref().is_some_and(|new| slot::is_refused(new))
     }
 
     /// Returns the reason why the old container may not stop for its prepared successor.
@@ -103,111 +100,84 @@ impl Slot {
     }
 }
 
-/// Returns the active slots that have had a container.
+/// Returns the active slots that have a container.
 pub(super) fn of(state: &State, service: &Service, mode: RolloutMode) -> Vec<Slot> {
-    let mut tasks: BTreeMap<u32, Vec<Arc<Task>>> = BTreeMap::new();
-    for task in state.service_tasks(&service.id) {
-        tasks.entry(task.slot).or_default().push(task.clone());
+    let mut live: BTreeMap<u32, Vec<&Arc<Task>>> = BTreeMap::new();
+    for task in state
+        .service_tasks(&service.id)
+        .filter(|task| slot::is_live(task))
+    {
+        live.entry(task.slot).or_default().push(task);
     }
     let active = slot::reachable(state, service);
-    tasks.retain(|number, _| active.contains(number));
     let displaced = Displaced::of(state, service);
     // Skip the search for dependents in the first version of a large stack, since it replaces
     // nothing.
     let must_complete =
         service.rollout.phase != RolloutPhase::Deploying && slot::is_one_shot(state, service);
-    tasks
-        .into_iter()
-        .map(|(number, tasks)| Slot {
+    let rows = state.slots_of(&service.id).filter(|row| {
+        active.contains(&row.number) && slot::last(state, service, row.number).is_some()
+    });
+    rows.map(|row| {
+        let live = live.remove(&row.number).unwrap_or_default();
+        Slot {
             must_complete,
-            ..read(state, &displaced, service, mode, number, &tasks)
-        })
-        .collect()
+            ..read(state, &displaced, service, mode, row, live)
+        }
+    })
+    .collect()
 }
 
-fn read(
-    state: &State,
+fn read<'a>(
+    state: &'a State,
     displaced: &Displaced<'_>,
     service: &Service,
     mode: RolloutMode,
-    number: u32,
-    tasks: &[Arc<Task>],
+    row: &SlotRow,
+    mut old: Vec<&'a Arc<Task>>,
 ) -> Slot {
-    let is_kept = |task: &&Arc<Task>| task.desired != DesiredState::Remove;
-    let current = current(state, service, mode, tasks);
-    let version = current.map_or(service.version, |task| task.version);
-    let displaced = current.and_then(|task| displaced.ineligible_reason(task));
-    let new = current.filter(|_| displaced.is_none());
-    let is_new = |task: &Task| new.is_some_and(|new| task.container == new.container);
-    let is_newer = |task: &Task| {
-        new.is_some_and(|new| task.id > new.id && task.version != version && !is_new(task))
-    };
-    let before = |task: &&Arc<Task>| !is_new(task) && !is_newer(task);
-    let earlier = || tasks.iter().filter(before);
+    let owner = slot::owner_of(state, row);
+    let kept = owner.filter(|owner| match mode {
+        _ if owner.version == service.version => true,
+        RolloutMode::Active => false,
+        RolloutMode::Waiting => is_in_service(state, owner) || !row.holds.is_empty(),
+        RolloutMode::Paused => true,
+    });
+    let successor = slot::successor_of(state, row).and_then(|(new, cause)| {
+        (new.version == service.version || cause == Cause::Move && kept.is_some()).then_some(new)
+    });
+    let displaced = kept
+        .filter(|owner| successor.is_none() && is_in_service(state, owner))
+        .and_then(|owner| displaced.ineligible_reason(owner));
+    let new = successor.or(kept.filter(|_| displaced.is_none()));
+    old.extend(owner.filter(|owner| !slot::is_live(owner) && is_in_service(state, owner)));
+    // A rollback does not wait for the successors that it discards.
+    old.retain(|task| {
+        new.is_none_or(|new| {
+            task.container != new.container && (task.id < new.id || slot::is_owner(state, task))
+        })
+    });
     Slot {
-        number,
-        version,
+        number: row.number,
+        version: successor
+            .or(kept)
+            .map_or(service.version, |task| task.version),
         new: new.cloned(),
-        old: earlier()
-            .filter(|task| slot::is_live(task))
-            .cloned()
-            .collect(),
-        newer: tasks
-            .iter()
-            .filter(|task| is_newer(task))
-            .cloned()
-            .collect(),
-        predecessor: earlier().rfind(is_kept).cloned(),
+        old: old.into_iter().cloned().collect(),
+        owner: owner.cloned(),
+        awaits_successor: slot::serves_alone(state, service, row),
         displaced,
         must_complete: false,
     }
 }
 
-/// Returns the container of the target version, if it exists.
-fn current<'a>(
-    state: &State,
-    service: &Service,
-    mode: RolloutMode,
-    tasks: &'a [Arc<Task>],
-) -> Option<&'a Arc<Task>> {
-    let is_kept = |task: &&Arc<Task>| task.desired != DesiredState::Remove;
-    let last = tasks.iter().rfind(is_kept)?;
-    if last.version == service.version {
-        return Some(last);
+/// Returns whether an owner is running or about to run again. A container that a user or its successor has stopped
+/// is not in service.
+pub(super) fn is_in_service(state: &State, owner: &Task) -> bool {
+    if owner.status.state.is_terminal() {
+        return !restart::is_final(state, owner);
     }
-    // After a rollback, the container from before the update may still exist.
-    let untouched = tasks.iter().rfind(|task| {
-        let runs = task.desired <= DesiredState::Running && !task.status.state.is_terminal();
-        let has_completed = task.status.state == TaskState::Complete
-            && (last.version > service.version || !service.rollout.is_unfinished_update())
-            && is_kept(task)
-            && task.stop.is_none()
-            && slot::runs_once(state, service);
-        task.version == service.version && (runs || has_completed)
-    });
-    untouched.or_else(|| match mode {
-        RolloutMode::Active => None,
-        RolloutMode::Waiting => {
-            let in_service = tasks.iter().filter(|task| is_in_service(state, task));
-            let best = in_service.max_by_key(|task| (slot::is_serving(task), Reverse(&task.id)))?;
-            // It may be moving to another node.
-            (tasks.iter()).rfind(|task| task.version == best.version && is_kept(task))
-        }
-        RolloutMode::Paused => Some(last),
-    })
-}
-
-/// Returns whether the container is running or about to run again. A container stopped by a user or
-/// by the update is not in service.
-fn is_in_service(state: &State, task: &Task) -> bool {
-    slot::is_latest_run(state, task)
-        && match task.status.state {
-            TaskState::Failed | TaskState::Complete => !restart::is_final(state, task),
-            ended if ended.is_terminal() => false,
-            // It replaces a container that is leaving its node, and starts when that has stopped.
-            _ if task.desired == DesiredState::Ready => task.waits_for == WaitsFor::Nothing,
-            _ => task.desired == DesiredState::Running || task.stopped_as_unhealthy.is_some(),
-        }
+    owner.desired == DesiredState::Running || owner.stopped_as_unhealthy.is_some()
 }
 
 /// Progress of a slot towards the current version.
@@ -265,7 +235,7 @@ pub(super) fn slot_state(
     if slot.version != service.version {
         return SlotState::NotStarted;
     }
-    if has_ended_too_early(state, service, slot) {
+    if has_ended_too_early(state, service, new) {
         return SlotState::Failed(SlotFailure {
             reason: format!(
                 "container {}: it exited with code 0 too soon to replace a running container",
@@ -337,29 +307,38 @@ pub(super) fn has_completed(state: &State, task: &Task) -> bool {
 
 /// Returns whether a program that was meant to replace a server completed before it was considered
 /// good: it printed its usage, or daemonized.
-pub(super) fn has_ended_too_early(state: &State, service: &Service, slot: &Slot) -> bool {
-    let Some(new) = slot.new.as_ref().filter(|new| has_completed(state, new)) else {
-        return false;
-    };
-    if slot.must_complete || !service.rollout.is_unfinished_update() {
+fn has_ended_too_early(state: &State, service: &Service, new: &Task) -> bool {
+    if !has_completed(state, new)
+        || !service.rollout.is_unfinished_update()
+        || slot::is_one_shot(state, service)
+    {
         return false;
     }
     let status = &new.status;
     let end = status.finished_at.unwrap_or(status.at);
     let ran = end.since(status.started_at.unwrap_or(end));
-    slot.still_serves() || service.rollout.has_replaced && ran < service.monitor(new).max(MIN_RUN)
+    slot::is_successor(state, new)
+        || service.rollout.has_replaced && ran < service.monitor(new).max(MIN_RUN)
 }
 
-/// Returns whether a container has served for its whole monitoring period.
-pub(crate) fn is_proven(state: &State, service: &Service, new: &Task, now: Timestamp) -> bool {
-    slot::is_serving(new)
+/// Returns whether a successor has done its work, or has served for its whole monitoring period. Most errors make a
+/// container exit soon after it starts, and the owner must still be there then.
+pub(crate) fn may_take_over(state: &State, service: &Service, new: &Task, now: Timestamp) -> bool {
+    if has_completed(state, new) {
+        let owner = slot::owner(state, service, new.slot);
+        return slot::runs_once(state, service)
+            || owner.is_some_and(|owner| owner.version == new.version);
+    }
+    new.desired == DesiredState::Running
+        && slot::is_serving(new)
         && silent_node(state, service, new).is_none()
         && proven_at(state, service, new, now) <= now
+        && !slot::is_one_shot(state, service)
 }
 
 /// Returns the end of a serving container's monitoring period. The period starts again when its node
 /// returns, since nobody has watched the container in the meantime.
-pub(super) fn proven_at(state: &State, service: &Service, new: &Task, now: Timestamp) -> Timestamp {
+pub(crate) fn proven_at(state: &State, service: &Service, new: &Task, now: Timestamp) -> Timestamp {
     // A time in the future was written by another leader's clock: the period starts again.
     let reported = Some(new.status.at).filter(|at| *at <= now);
     let returned = monitoring_node(state, service, new).map(|node| node.status_since);

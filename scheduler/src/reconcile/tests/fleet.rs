@@ -249,7 +249,7 @@ impl Fleet {
                 return;
             }
         }
-        panic!("never done: {}", self.shown());
+        panic!("never done: {}", self.details());
     }
 
     pub(super) fn wait(&mut self, seconds: u64) {

@@ -28,7 +28,7 @@ fn a_lost_container_of_the_previous_version_returns_to_its_own_network() {
     fleet.run(60);
     fleet.back("n1");
     fleet.run(60);
-    assert_eq!(fleet.shown(), "n1: | n2: web.1");
+    assert_eq!(fleet.serving("web"), "1:v1");
     assert_eq!(fleet.task("v1").attachments[0].network, front);
 }
 

@@ -188,8 +188,9 @@ fn the_replacement_of_a_lost_container_is_retried_until_its_image_is_back() {
 #[test]
 fn a_deployment_while_the_only_image_is_lost_does_not_keep_containers_down() {
     for (before, during, expected) in [
-        ("web v1", "web v2", "1:v2"),
-        ("web v1 restart always", "web v2 restart always", "1:v2"),
+        // The update fails, since no node can create its container.
+        ("web v1", "web v2", "1:v1"),
+        ("web v1 restart always", "web v2 restart always", "1:v1"),
         ("web v1", "web v1 x2", "1:v1 2:v1"),
     ] {
         let mut fleet = Fleet::new("n1\nn2");

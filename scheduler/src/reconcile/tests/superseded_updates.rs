@@ -141,17 +141,21 @@ fn a_successor_follows_anonymous_volumes_that_are_reported_after_its_placement()
 
 #[test]
 fn a_successor_takes_over_volumes_that_its_predecessor_reports_late() {
-    let mut fleet = Fleet::new("n1");
-    fleet.up("web v1 one-by-one");
-    end(&mut fleet, "v1");
-    for file in ["web v2 one-by-one", "web v3 one-by-one"] {
-        fleet.deploy(file, DeployOptions::default());
+    for settings in ["", "one-by-one"] {
+        let mut fleet = Fleet::new("n1\nn2");
+        for image in ["v1", "v2", "v3"] {
+            fleet.deploy(&format!("web {image} {settings}"), DeployOptions::default());
+        }
+        let writer = fleet.task("v1");
+        report_volumes(&mut fleet, &writer);
+        fleet.run(60);
+        assert_eq!(fleet.serving("web"), "1:v3");
+        let heir = fleet.task("v3");
+        assert_eq!(
+            (heir.replaces.as_ref(), &heir.node),
+            (Some(&writer.container), &writer.node)
+        );
     }
-    let writer = fleet.task("v2");
-    report_volumes(&mut fleet, &writer);
-    fleet.run(60);
-    assert_eq!(fleet.serving("web"), "1:v3");
-    assert_eq!(fleet.task("v3").replaces.as_ref(), Some(&writer.container));
 }
 
 #[test]

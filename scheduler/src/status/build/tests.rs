@@ -66,7 +66,7 @@ fn draw(shorthand: &str) -> State {
             ..Batch::default()
         })
         .unwrap();
-    state
+    testing::with_slots(state)
 }
 
 fn service<'a>(name: &str, words: impl Iterator<Item = &'a str>) -> Service {

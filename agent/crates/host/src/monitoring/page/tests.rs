@@ -47,7 +47,7 @@ fn state(shorthand: &str) -> State {
     };
     let mut state = State::default();
     state.apply(&batch).unwrap();
-    state
+    scheduler::state::testing::with_slots(state)
 }
 
 /// Returns the leader's page with every possible metric.

@@ -1,0 +1,113 @@
+//! Classifies a slot for [`decide`](super::decide).
+
+use wharfie_model::service::Service;
+use wharfie_model::slot::{Cause, Hold, Slot};
+use wharfie_model::task::{DesiredState, Task, TaskState};
+use wharfie_model::time::Timestamp;
+
+use super::decide::{Held, OwnerState, SuccessorState};
+use super::identity::lacks_data;
+use super::layout::is_one_shot;
+use super::roles::{owner_of, successor_of};
+use super::runs::{is_live, is_refused, takes_requests};
+use crate::reconcile::place::Displaced;
+use crate::reconcile::{restart, rollout};
+use crate::state::{State, is_on_node};
+
+pub(super) fn held(service: &Service, slot: &Slot) -> Held {
+    if service.stopped_slots.contains(&slot.number) {
+        return Held::ByUser;
+    }
+    match slot.holds.first() {
+        None => Held::No,
+        Some(Hold::Successor) => Held::ForSuccessor,
+        Some(Hold::Drain | Hold::Copy(_)) => Held::ForMaintenance,
+    }
+}
+
+pub(super) fn owner(state: &State, service: &Service, slot: &Slot) -> OwnerState {
+    let Some(owner) = owner_of(state, slot) else {
+        return OwnerState::Missing;
+    };
+    if !owner.status.state.is_terminal() {
+        match owner.desired {
+            DesiredState::Ready => return OwnerState::Created,
+            DesiredState::Running if is_on_node(owner) => return OwnerState::Up,
+            DesiredState::Running => return OwnerState::Waiting,
+            DesiredState::Shutdown | DesiredState::Remove => return OwnerState::Stopping,
+        }
+    }
+    if state
+        .container_tasks(&owner.container)
+        .any(|run| is_live(run))
+    {
+        OwnerState::Stopping
+    } else if !restart::is_final(state, owner) {
+        OwnerState::Restartable
+    } else if owner.status.state == TaskState::Complete && is_one_shot(state, service) {
+        OwnerState::Completed
+    } else {
+        OwnerState::Ended
+    }
+}
+
+pub(super) fn successor(
+    state: &State,
+    service: &Service,
+    slot: &Slot,
+    now: Timestamp,
+) -> SuccessorState {
+    let Some((new, cause)) = successor_of(state, slot) else {
+        // The row may name a container that is gone.
+        let is_named = slot.successor.is_some();
+        return if is_named {
+            SuccessorState::Unwanted
+        } else {
+            SuccessorState::Missing
+        };
+    };
+    if is_unwanted(state, service, slot, new, cause) {
+        return SuccessorState::Unwanted;
+    }
+    if rollout::may_take_over(state, service, new, now) {
+        return SuccessorState::Proven;
+    }
+    match (new.status.state, new.desired) {
+        (ended, _) if ended.is_terminal() && restart::is_final(state, new) => {
+            SuccessorState::Failed
+        }
+        (ended, _) if ended.is_terminal() => SuccessorState::Restartable,
+        // A drained node is left even if no other node has room.
+        _ if cause != Cause::Move && is_refused(new) => SuccessorState::Failed,
+        (TaskState::Ready, DesiredState::Ready) => SuccessorState::Prepared,
+        (_, DesiredState::Ready) => SuccessorState::Preparing,
+        (_, DesiredState::Running | DesiredState::Shutdown | DesiredState::Remove) => {
+            SuccessorState::Started
+        }
+    }
+}
+
+fn is_unwanted(state: &State, service: &Service, slot: &Slot, new: &Task, cause: Cause) -> bool {
+    let owner = owner_of(state, slot);
+    let is_stopped = service.stopped_slots.contains(&slot.number)
+        && (cause != Cause::Create || new.desired == DesiredState::Running);
+    let is_outdated = match cause {
+        Cause::Update | Cause::Create => {
+            new.version != service.version && !serves_alone(state, service, slot)
+        }
+        Cause::Move => false,
+    };
+    is_stopped
+        || is_outdated
+        || owner.is_some_and(|owner| lacks_data(state, service, owner, new))
+        || Displaced::of(state, service)
+            .ineligible_reason(new)
+            .is_some()
+}
+
+/// Returns whether the slot serves only through its successor.
+pub(crate) fn serves_alone(state: &State, service: &Service, slot: &Slot) -> bool {
+    successor_of(state, slot).is_some_and(|(new, _)| takes_requests(state, new))
+        && owner_of(state, slot).is_none_or(|owner| !takes_requests(state, owner))
+        && !is_one_shot(state, service)
+}

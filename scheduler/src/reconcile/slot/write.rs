@@ -1,0 +1,389 @@
+//! Creates, starts, stops and removes containers, and changes the rows of their slots.
+
+use std::sync::Arc;
+
+use wharfie_model::id::ServiceId;
+use wharfie_model::service::Service;
+use wharfie_model::slot::{Cause, Hold, Slot, Successor};
+use wharfie_model::task::{
+    DesiredState, LastFailure, StopRequest, Task, TaskState, TaskStatus, WaitsFor,
+};
+use wharfie_model::time::Timestamp;
+
+use super::identity::new_container;
+use super::layout::{is_outdated_work, is_wanted, layout};
+use super::roles::{is_owner, is_successor, may_run_again, owner, successor};
+use super::runs::{has_container_run, has_run, is_live, was_prepared};
+use crate::reconcile::allocate::reuse;
+use crate::reconcile::{data, rollout};
+use crate::state::{Change, Draft, State};
+
+/// Reason for another run of a container.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RerunCause {
+    /// A user requested it.
+    User(WaitsFor),
+    /// The restart policy, with the consecutive failures so far and the end of the backoff.
+    Policy {
+        failures: u32,
+        start_after: Timestamp,
+    },
+}
+
+/// Changes the row of a slot, which is created if necessary.
+pub(super) fn change_row(
+    draft: &mut Draft<'_>,
+    service: &ServiceId,
+    number: u32,
+    change: impl FnOnce(&mut Slot),
+) {
+    let known = draft.state().slot(service, number);
+    let mut row = known.map_or_else(
+        || Slot::new(service.clone(), number),
+        |row| Slot::clone(row),
+    );
+    change(&mut row);
+    if known.is_none_or(|known| **known != row) {
+        draft.push(Change::SetSlot(Arc::new(row)));
+    }
+}
+
+/// Makes a new container the owner of its slot. An earlier owner is stopped and removed.
+pub(crate) fn fill(draft: &mut Draft<'_>, new: Task) {
+    change_row(draft, &new.service, new.slot, |row| {
+        row.owner = Some(new.container.clone());
+        row.holds.remove(&Hold::Successor);
+    });
+    draft.set_task(new);
+}
+
+/// Makes a new container the successor of its slot, in place of any earlier one. It becomes the owner at once if
+/// the slot has nothing to keep.
+pub(crate) fn request_successor(draft: &mut Draft<'_>, service: &Service, new: Task, cause: Cause) {
+    discard_successor(draft, service, new.slot);
+    if !has_something_to_keep(draft.state(), service, new.slot) {
+        if let Some(owner) = owner(draft.state(), service, new.slot).cloned() {
+            dismiss(draft, service, &owner);
+        }
+        return fill(draft, new);
+    }
+    change_row(draft, &new.service, new.slot, |row| {
+        let container = new.container.clone();
+        row.successor = Some(Successor { container, cause });
+    });
+    draft.set_task(new);
+}
+
+/// Gives a stopped slot a new container that is not started.
+pub(crate) fn create(draft: &mut Draft<'_>, service: &Service, slot: u32, version: u64) {
+    let state = draft.state();
+    let owner = owner(state, service, slot).cloned();
+    let node = service
+        .is_on_each_node()
+        .then(|| layout(state, service).remove(&slot));
+    let new = Task {
+        version,
+        desired: DesiredState::Ready,
+        ..new_container(
+            draft,
+            service,
+            slot,
+            owner.as_deref(),
+            node.flatten().flatten().as_ref(),
+        )
+    };
+    request_successor(draft, service, new, Cause::Create);
+}
+
+/// Returns whether a slot's owner exists on a node, or has the version that a failed update falls back on.
+pub(crate) fn has_something_to_keep(state: &State, service: &Service, slot: u32) -> bool {
+    owner(state, service, slot).is_some_and(|owner| {
+        let mut runs = state.container_tasks(&owner.container);
+        runs.any(|run| is_live(run) || has_run(run) || run.status.state == TaskState::Shutdown)
+            || was_prepared(state, owner)
+            || owner.status.anonymous_volumes && owner.replaces.is_none()
+            || Some(owner.version) == service.rollout.previous
+                && owner.waits_for != WaitsFor::Dependencies
+    })
+}
+
+/// Removes the successor of a slot, if it has one.
+pub(crate) fn discard_successor(draft: &mut Draft<'_>, service: &Service, slot: u32) {
+    if let Some(task) = successor(draft.state(), service, slot).cloned() {
+        if service.stopped_slots.contains(&slot) {
+            let request = keeping_log(draft.state(), &task, &service.stop);
+            remove(draft, &task, &request);
+        } else {
+            dismiss(draft, service, &task);
+        }
+    }
+    if draft.state().slot(&service.id, slot).is_some() {
+        change_row(draft, &service.id, slot, |row| row.successor = None);
+    }
+}
+
+/// Gives a new container the role of this one, which is removed.
+pub(crate) fn recreate(draft: &mut Draft<'_>, old: &Task, new: Task) {
+    change_row(draft, &old.service, old.slot, |row| {
+        let successor = row
+            .successor
+            .as_mut()
+            .map(|successor| &mut successor.container);
+        for container in row.owner.as_mut().into_iter().chain(successor) {
+            if *container == old.container {
+                container.clone_from(&new.container);
+            }
+        }
+    });
+    draft.set_task(new);
+    let request = keeping_log(draft.state(), old, &StopRequest::default());
+    remove(draft, old, &request);
+}
+
+/// Makes a standalone container the owner of a slot of another service, or of its own service.
+pub(crate) fn transfer(draft: &mut Draft<'_>, container: &Service, service: &Service, slot: u32) {
+    let runs = draft.state().service_tasks(&container.id);
+    let runs = runs.filter(|run| run.service != service.id || run.slot != slot);
+    let runs: Vec<Arc<Task>> = runs.cloned().collect();
+    // The state's indexes assume that a task's service and slot never change.
+    for run in &runs {
+        draft.push(Change::RemoveTask(run.id.clone()));
+        draft.push(Change::RemoveSlot(run.service.clone(), run.slot));
+    }
+    for run in runs {
+        let moved = Task {
+            service: service.id.clone(),
+            version: service.version,
+            slot,
+            ..Task::clone(&run)
+        };
+        fill(draft, moved);
+    }
+}
+
+/// Gives a slot a new owner of the same version, because this one is lost with its node. A successor takes
+/// its place instead if the owner was stopping for it, or if the slot's data is lost too.
+pub(crate) fn replace_lost(draft: &mut Draft<'_>, lost: &Task) {
+    let state = draft.state();
+    let service = state.service_of(lost).filter(|service| {
+        let is_fixed = service.is_standalone() || service.is_on_each_node();
+        !is_fixed && !service.is_scheduled() && service.removal.is_none()
+    });
+    let (Some(service), Some(row)) = (service.cloned(), state.slot(&lost.service, lost.slot))
+    else {
+        return;
+    };
+    if !is_owner(state, lost)
+        || row.holds.contains(&Hold::Successor)
+        || row.successor.is_some() && !data::held_by(state, lost).is_empty()
+        || service.stopped_slots.contains(&lost.slot)
+        || !is_wanted(state, &service, lost.slot)
+        || is_outdated_work(state, &service, lost)
+    {
+        return;
+    }
+    let is_first_start =
+        lost.waits_for == WaitsFor::Dependencies && !has_container_run(state, lost);
+    let mut new = new_container(draft, &service, lost.slot, None, None);
+    new.version = lost.version;
+    if !is_first_start {
+        new.waits_for = WaitsFor::UnfailedDependencies;
+    }
+    fill(draft, new);
+}
+
+/// Keeps a container from running, for as long as the hold lasts. An owner then runs again. A successor that has
+/// been started is removed instead.
+pub(crate) fn hold(draft: &mut Draft<'_>, task: &Task, hold: Hold) {
+    let state = draft.state();
+    if is_owner(state, task) {
+        change_row(draft, &task.service, task.slot, |row| {
+            row.holds.insert(hold);
+        });
+    } else if let Some(service) = state.service_of(task).cloned()
+        && is_successor(state, task)
+        && is_live(task)
+        && task.desired == DesiredState::Running
+    {
+        discard_successor(draft, &service, task.slot);
+    }
+}
+
+/// Removes the holds that have ended. The test gets each hold with the slot's owner.
+pub(crate) fn release_holds(
+    draft: &mut Draft<'_>,
+    has_ended: impl Fn(&State, &Hold, Option<&Task>) -> bool,
+) {
+    let (state, mut ended) = (draft.state(), Vec::new());
+    for service in state.unsettled_services() {
+        for row in state.slots_of(&service.id) {
+            let owner = || owner(state, service, row.number).map(Arc::as_ref);
+            let holds = row
+                .holds
+                .iter()
+                .filter(|hold| has_ended(state, hold, owner()));
+            ended.extend(holds.map(|hold| (row.clone(), hold.clone())));
+        }
+    }
+    for (slot, hold) in ended {
+        change_row(draft, &slot.service, slot.number, |row| {
+            row.holds.remove(&hold);
+        });
+    }
+}
+
+/// Adds another run of the same container, on the same node and with the same addresses. It starts when the
+/// previous run has ended. Unless it has crashed, a successor is only prepared: its update decides when it starts.
+pub fn rerun(
+    draft: &mut Draft<'_>,
+    before: &Task,
+    desired: DesiredState,
+    cause: RerunCause,
+    reason: impl Into<String>,
+) {
+    let has_ended_by_itself =
+        matches!(before.status.state, TaskState::Failed | TaskState::Complete);
+    let is_crash = has_ended_by_itself && matches!(cause, RerunCause::Policy { .. });
+    let state = draft.state();
+    let owner = state
+        .service_of(before)
+        .and_then(|service| owner(state, service, before.slot));
+    let awaits_its_turn = is_successor(state, before)
+        && owner.is_some_and(|owner| owner.status.state != TaskState::Complete);
+    let desired = if awaits_its_turn && !is_crash {
+        DesiredState::Ready
+    } else {
+        desired
+    };
+    // A restart would imply that the container has run.
+    let was_only_prepared = before.status.state == TaskState::Shutdown && !has_run(before);
+    let (waits_for, failures, restarts, start_after) = match cause {
+        RerunCause::User(waits_for) => (waits_for, 0, 0, Timestamp::EPOCH),
+        RerunCause::Policy {
+            failures,
+            start_after,
+        } => (
+            WaitsFor::UnfailedDependencies,
+            failures,
+            before.restarts + u32::from(!was_only_prepared),
+            start_after,
+        ),
+    };
+    let task = Task {
+        id: draft.task_id(),
+        desired,
+        stop: None,
+        status: (before.status).followed_by(TaskStatus::new(TaskState::New, draft.now, reason)),
+        waits_for,
+        former_ports: before.ports_to_keep(),
+        failures,
+        restarts,
+        stopped_as_unhealthy: None,
+        start_after,
+        created_at: draft.now,
+        ..before.clone()
+    };
+    draft.set_task(task.clone());
+    // This may be the first start of a successor that was stopped while it was only prepared.
+    if desired == DesiredState::Running {
+        reuse::before_start(draft, &task);
+    }
+}
+
+/// Adds the next run of a container at a user's request.
+pub(crate) fn run_again(draft: &mut Draft<'_>, task: &Task, waits_for: WaitsFor, reason: &str) {
+    rerun(
+        draft,
+        task,
+        DesiredState::Running,
+        RerunCause::User(waits_for),
+        reason,
+    );
+}
+
+/// Stops the current run of a container, if there is one, and adds the next. As with a stop, an owner's successor is
+/// discarded.
+pub fn restart(draft: &mut Draft<'_>, task: &Task, request: &StopRequest, waits_for: WaitsFor) {
+    let has_not_started = !task.status.state.is_terminal()
+        && (task.desired == DesiredState::Ready || task.status.state < TaskState::Assigned);
+    if has_not_started || !may_run_again(draft.state(), task) {
+        // It starts now that its slot is not stopped any more, or its successor does.
+        return;
+    }
+    let service = draft.state().service_of(task).cloned();
+    if let Some(service) = service.filter(|_| is_owner(draft.state(), task)) {
+        discard_successor(draft, &service, task.slot);
+    }
+    draft.desire(task, DesiredState::Shutdown, Some(request));
+    run_again(draft, task, waits_for, "restarted by the user");
+}
+
+/// Returns the stop request for a container that its service continues without. Its log and its
+/// last failure outlive it.
+pub(crate) fn keeping_log(state: &State, task: &Task, request: &StopRequest) -> StopRequest {
+    let failure = state
+        .container_tasks(&task.container)
+        .rev()
+        .find_map(|run| {
+            let Some(reason) = rollout::failure(state, run) else {
+                // A stopped container no longer shows that it was unhealthy.
+                return run.stop.as_ref()?.failure.clone();
+            };
+            Some(Box::new(LastFailure {
+                at: run.status.finished_at.unwrap_or(run.status.at),
+                exit_code: run.status.exit_code,
+                reason,
+            }))
+        });
+    StopRequest {
+        keeps_log: true,
+        failure,
+        ..request.clone()
+    }
+}
+
+/// Drains, stops and removes a container that its service no longer needs.
+pub(crate) fn dismiss(draft: &mut Draft<'_>, service: &Service, task: &Task) {
+    let request = StopRequest {
+        drain: Some(service.drain_timeout()),
+        ..keeping_log(draft.state(), task, &service.dismissal_of(task))
+    };
+    remove(draft, task, &request);
+}
+
+/// Stops and removes a container, with all its runs.
+pub(crate) fn remove(draft: &mut Draft<'_>, task: &Task, request: &StopRequest) {
+    let runs: Vec<Arc<Task>> = draft
+        .state()
+        .container_tasks(&task.container)
+        .cloned()
+        .collect();
+    for run in runs {
+        draft.desire(&run, DesiredState::Remove, Some(request));
+    }
+}
+
+/// Ends a run that has not reached its node, which therefore will not report its end. The only run of a standalone
+/// container is kept as stopped: the container would vanish with it, and no service would create it again. So is
+/// the only run of an owner with anonymous volumes.
+pub(crate) fn withdraw(draft: &mut Draft<'_>, task: &Task) {
+    let state = draft.state();
+    let service = state
+        .service_of(task)
+        .filter(|service| service.removal.is_none());
+    let is_kept = service.is_some_and(|service| {
+        service.is_standalone()
+            || is_owner(state, task) && data::keeps_anonymous_volumes(service, task)
+    }) && task.desired != DesiredState::Remove
+        && task.node.is_some()
+        && state.container_tasks(&task.container).count() == 1;
+    if !is_kept {
+        return draft.push(Change::RemoveTask(task.id.clone()));
+    }
+    let stopped = TaskStatus::new(TaskState::Shutdown, draft.now, "stopped before it started");
+    draft.set_task(Task {
+        desired: DesiredState::Shutdown,
+        status: task.status.followed_by(stopped),
+        ..task.clone()
+    });
+}
