@@ -70,10 +70,10 @@ pub fn spec_of<'a>(state: &'a State, task: &Task) -> Option<&'a Arc<ServiceSpec>
 
 /// An update may have finished while an old container [still drains](Task::is_draining_idle). If the user
 /// then stops the service, that container must not keep the command waiting.
-fn stop_request(service: &Service, task: &Task) -> Option<StopRequest> {
+fn stop_request(state: &State, service: &Service, task: &Task) -> Option<StopRequest> {
     let mut request = task.stop.as_deref()?.clone();
     let is_left_over = task.version != service.version && service.rollout.is_finished();
-    if is_left_over && service.stopped_slots.contains(&task.slot) {
+    if is_left_over && state.is_stopped(&service.id, task.slot) {
         request.drain = None;
     }
     Some(request)
@@ -93,10 +93,10 @@ fn assigned(state: &State, service: &Service, spec: &ServiceSpec, task: &Task) -
         slot: task.slot,
         spec: with_resources(&filled.container, task),
         desired: task.desired,
-        stop: stop_request(service, task),
+        stop: stop_request(state, service, task),
         uses_ingress: published::uses_ingress(state, service, spec),
         routed_ports: spec.routes.iter().filter_map(|route| route.port).collect(),
-        must_listen: service.wake_timeout().is_some(),
+        must_listen: crate::reconcile::autoscale::wake_timeout(state, service).is_some(),
         resources: task.resources.clone(),
         interfaces: interfaces(state, &spec.container, &task.attachments),
         virtual_addresses: virtual_addresses(service, task),

@@ -17,10 +17,12 @@ use std::collections::BTreeSet;
 
 use wharfie_model::schedule::JobResult;
 use wharfie_model::service::{RestartCondition, Service, ServiceMode};
+use wharfie_model::slot::Hold;
 use wharfie_model::task::{DesiredState, Task, TaskState, WaitsFor};
 use wharfie_model::time::Timestamp;
 
 use crate::reconcile::gate::{self, Gate};
+use crate::reconcile::services;
 use crate::reconcile::{place, restart, slot};
 use crate::state::State;
 use crate::why;
@@ -100,13 +102,14 @@ fn has_no_node(state: &State, service: &Service) -> bool {
     let spec = &service.spec;
     spec.mode == ServiceMode::Global
         && !(spec.routes.is_empty() && spec.container.ports.is_empty())
-        && service.stopped_slots.is_empty()
+        && !state.has_stopped_slots(&service.id)
         && (state.nodes.values()).all(|node| place::violates_constraints(spec, node))
 }
 
 /// Returns why the next request would not wake a sleeping service.
 pub(crate) fn wake_failure(state: &State, service: &Service) -> Option<String> {
-    match service.is_asleep().then(|| gate::gate(state, service))? {
+    let is_gated = service.is_asleep() && !services::is_simply_running(state, service);
+    match is_gated.then(|| gate::gate(state, service))? {
         Gate::Failed(reason) => Some(reason),
         Gate::Open | Gate::Waiting(_) => None,
     }
@@ -122,8 +125,10 @@ pub(crate) fn run_failure(service: &Service) -> Option<String> {
 
 /// Returns the declared slots that stay empty because their container was killed.
 pub(crate) fn killed<'a>(state: &'a State, service: &'a Service) -> impl Iterator<Item = u32> {
-    let slots = service.killed_slots.intersection(&service.stopped_slots);
-    (slots.copied()).filter(|slot| slot::is_wanted(state, service, *slot))
+    let slots = state.held_slots(&service.id, &Hold::Killed);
+    slots
+        .into_iter()
+        .filter(|slot| slot::is_wanted(state, service, *slot))
 }
 
 pub(crate) fn kill_notice(service: &Service, slot: u32) -> String {
@@ -205,14 +210,14 @@ fn absence(
             return Some(explain());
         }
     }
-    is_overdue(service, task, now).then(|| match status.state {
+    is_overdue(state, service, task, now).then(|| match status.state {
         TaskState::Running => format!("{name} has not become healthy in time"),
         _ => explain(),
     })
 }
 
 /// Applies the deadlines of updates, and the time that a request waits for a sleeping service.
-fn is_overdue(service: &Service, task: &Task, now: Timestamp) -> bool {
+fn is_overdue(state: &State, service: &Service, task: &Task, now: Timestamp) -> bool {
     let status = &task.status;
     let (since, limit) = match status.state {
         TaskState::Starting | TaskState::Running => (
@@ -222,7 +227,8 @@ fn is_overdue(service: &Service, task: &Task, now: Timestamp) -> bool {
         _ => (task.created_at, service.progress_deadline()),
     };
     let is_waking = task.slot == 1 && service.rollout.is_finished();
-    let wake_timeout = service.wake_timeout().filter(|_| is_waking);
+    let wake_timeout =
+        crate::reconcile::autoscale::wake_timeout(state, service).filter(|_| is_waking);
     now.since(since) > limit || wake_timeout.is_some_and(|it| now.since(task.created_at) > it)
 }
 

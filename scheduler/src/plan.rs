@@ -757,7 +757,7 @@ fn compare_service(
 ) -> ServicePlan {
     let old_containers = running(before, old);
     let containers_started = (old_containers.values())
-        .filter(|task| is_first_start(old, task, after))
+        .filter(|task| is_first_start(before, task, after))
         .count();
     let has_new_container = new.is_some_and(|new| {
         let mut tasks = after.service_tasks(&new.id);
@@ -841,8 +841,8 @@ fn compare_service(
 }
 
 /// Returns whether a container that was waiting for a user to start it has been started by the end.
-fn is_first_start(service: &Service, task: &Task, after: &State) -> bool {
-    awaits_start(service, task)
+fn is_first_start(before: &State, task: &Task, after: &State) -> bool {
+    awaits_start(before, task)
         && after.container_tasks(&task.container).any(|run| {
             run.desired == DesiredState::Running || run.status.state == TaskState::Complete
         })
@@ -887,11 +887,11 @@ fn one_shot(after: &State, service: &Service, has_new_run: bool) -> Option<OneSh
 /// start them.
 fn is_only_created(state: &State, service: &Service) -> bool {
     let containers = running(state, service);
-    !containers.is_empty() && containers.values().all(|task| awaits_start(service, task))
+    !containers.is_empty() && containers.values().all(|task| awaits_start(state, task))
 }
 
-fn awaits_start(service: &Service, task: &Task) -> bool {
-    task.desired == DesiredState::Ready && service.stopped_slots.contains(&task.slot)
+fn awaits_start(state: &State, task: &Task) -> bool {
+    task.desired == DesiredState::Ready && state.is_stopped(&task.service, task.slot)
 }
 
 fn schedule(service: &Service) -> Option<String> {

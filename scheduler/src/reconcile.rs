@@ -36,7 +36,7 @@ pub(crate) mod nodes;
 pub(crate) mod reap;
 mod reschedule;
 mod schedule;
-mod services;
+pub(crate) mod services;
 mod stop;
 mod unclean_stops;
 pub mod volume_copies;

@@ -40,7 +40,7 @@ use wharfie_model::network::Network;
 use wharfie_model::node::{Node, NodeState};
 use wharfie_model::plugin::Plugin;
 use wharfie_model::service::{Service, ServiceSpec};
-use wharfie_model::slot::Slot;
+use wharfie_model::slot::{Hold, Slot};
 use wharfie_model::source::Source;
 use wharfie_model::stack::StackRecord;
 use wharfie_model::task::{Task, TaskState, TaskStatus};
@@ -317,6 +317,25 @@ impl State {
     pub fn slots_of(&self, service: &ServiceId) -> impl Iterator<Item = &Arc<Slot>> {
         let slots = self.slots.get(service);
         slots.into_iter().flat_map(|slots| slots.values())
+    }
+
+    /// Returns whether a user has stopped a slot.
+    pub fn is_stopped(&self, service: &ServiceId, number: u32) -> bool {
+        let slot = self.slot(service, number);
+        slot.is_some_and(|slot| slot.holds.contains(&Hold::Stopped))
+    }
+
+    /// Returns whether a user has stopped any of a service's slots.
+    pub fn has_stopped_slots(&self, service: &ServiceId) -> bool {
+        !self.held_slots(service, &Hold::Stopped).is_empty()
+    }
+
+    /// Returns the numbers of a service's slots that have this hold.
+    pub fn held_slots(&self, service: &ServiceId, hold: &Hold) -> BTreeSet<u32> {
+        let slots = self
+            .slots_of(service)
+            .filter(|slot| slot.holds.contains(hold));
+        slots.map(|slot| slot.number).collect()
     }
 
     /// Returns the last task of each of a service's slots. A slot whose containers are all being

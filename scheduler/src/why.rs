@@ -191,7 +191,7 @@ pub fn of(state: &State, stack: &str, name: &str) -> Option<Why> {
         warnings: warnings(state, service),
         data: data_locations(state, service),
         job: summary.job,
-        scaling: Scaling::of(service),
+        scaling: Scaling::of(state, service),
         details: ServiceDetails::of(state, service),
     })
 }

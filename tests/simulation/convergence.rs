@@ -101,9 +101,9 @@ fn check_service(state: &State, service: &Service) -> Result<(), String> {
         let stuck =
             tasks.find(|task| task.version != service.version && !task.status.state.is_terminal());
         return stuck.map_or(Ok(()), |task| {
-            let (stopped, job) = (&service.stopped_slots, &service.job);
+            let (stopped, job) = (Vec::from_iter(state.slots_of(&service.id)), &service.job);
             Err(format!(
-                "an old run of {name} does not end: {task:?}, stopped slots {stopped:?}, {job:?}"
+                "an old run of {name} does not end: {task:?}, slots {stopped:?}, {job:?}"
             ))
         });
     }

@@ -224,7 +224,7 @@ fn check_tasks(state: &State) -> Result<(), String> {
         let is_live = task.desired <= DesiredState::Running && !task.status.state.is_terminal();
         // `up --no-start` creates a container while the others wait for their dependents to stop.
         let is_only_created = task.desired == DesiredState::Ready
-            && (state.service_of(task)).is_some_and(|it| it.stopped_slots.contains(&task.slot));
+            && (state.service_of(task)).is_some_and(|it| state.is_stopped(&it.id, task.slot));
         if is_live && !is_only_created && task.status.state >= TaskState::Assigned {
             if *names.entry(&task.name).or_insert(task.slot) != task.slot {
                 return Err(format!("two replicas are named {}", task.name));

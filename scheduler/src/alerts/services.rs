@@ -50,7 +50,7 @@ fn unavailable(state: &State, service: &Service, now: Timestamp) -> Option<Alert
 
 fn unreachable(state: &State, service: &Service) -> Option<Alert> {
     let is_stopped =
-        || !service.stopped_slots.is_empty() && slot::active(state, service).is_empty();
+        || state.has_stopped_slots(&service.id) && slot::active(state, service).is_empty();
     if service.is_standalone() || is_stopped() {
         return None;
     }

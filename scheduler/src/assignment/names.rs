@@ -223,7 +223,7 @@ impl ServiceNames {
                 .is_some_and(NetworkAttachment::has_fixed_address);
         let is_expected = || {
             let mut tasks = state.service_tasks(&service.id);
-            !is_single(state, service) || tasks.any(|task| is_to_run(service, task))
+            !is_single(state, service) || tasks.any(|task| is_to_run(state, task))
         };
         for name in names {
             if !is_virtual {
@@ -322,10 +322,10 @@ fn is_single(state: &State, service: &Service) -> bool {
 }
 
 /// Returns whether the task is running or waiting to run.
-fn is_to_run(service: &Service, task: &Task) -> bool {
+fn is_to_run(state: &State, task: &Task) -> bool {
     !task.status.state.is_terminal()
         && task.desired <= DesiredState::Running
-        && !service.stopped_slots.contains(&task.slot)
+        && !state.is_stopped(&task.service, task.slot)
 }
 
 /// Returns whether the task's node is down, which makes its containers unreachable.

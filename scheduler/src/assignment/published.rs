@@ -175,7 +175,7 @@ impl IngressService {
                 measured: service.is_measured().then(|| MeasuredRoute {
                     service: service.id.clone(),
                     version: versions.min().unwrap_or(service.version),
-                    wake_timeout: service.wake_timeout(),
+                    wake_timeout: crate::reconcile::autoscale::wake_timeout(state, service),
                 }),
                 canary: served.canary(service),
                 ..http::route(service, served.route, addresses)
@@ -611,7 +611,7 @@ fn ingress_network<'a>(state: &'a State, spec: &ServiceSpec) -> Option<&'a Netwo
 fn needs_ports(state: &State, service: &Service) -> bool {
     state.service_tasks(&service.id).any(|task| {
         let is_only_created =
-            task.desired == DesiredState::Ready && service.stopped_slots.contains(&task.slot);
+            task.desired == DesiredState::Ready && state.is_stopped(&service.id, task.slot);
         !task.status.state.is_terminal() && !is_only_created
     })
 }

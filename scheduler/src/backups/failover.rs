@@ -37,7 +37,7 @@ pub fn due(state: &State) -> BTreeSet<Vec<String>> {
         let wants_restore = |task: &Arc<Task>| {
             let is_stopped = state
                 .service_of(task)
-                .is_none_or(|it| it.removal.is_some() || it.stopped_slots.contains(&task.slot));
+                .is_none_or(|it| it.removal.is_some() || state.is_stopped(&it.id, task.slot));
             !is_stopped
                 && !task.status.state.is_terminal()
                 && fencing::policy(state, task) == Some(NodeLossPolicy::Restore)

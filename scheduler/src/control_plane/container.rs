@@ -17,6 +17,7 @@ use wharfie_model::rollout::Rollout;
 use wharfie_model::service::{
     AnonymousVolumes, PROJECT_LABEL, SERVICE_LABEL, Service, ServiceMode, ServiceSpec,
 };
+use wharfie_model::slot::Hold;
 use wharfie_model::task::{DesiredState, StopRequest, Task, TaskState, WaitsFor};
 use wharfie_model::volume::{Volume, VolumeSpec};
 
@@ -77,9 +78,6 @@ pub(super) fn create(
         spec: spec.clone(),
         version: 1,
         versions: BTreeMap::from([(1, spec)]),
-        stopped_slots: BTreeSet::from([SLOT]),
-        removed_slots: BTreeSet::new(),
-        killed_slots: BTreeSet::new(),
         stop: StopRequest::default(),
         removal: None,
         rollout: Rollout::default(),
@@ -103,6 +101,7 @@ pub(super) fn create(
     };
     let id = task.container.clone();
     slot::fill(draft, task);
+    slot::stop(draft, &service.id, [SLOT], &[]);
     Ok(Reply::ContainerCreated { id, name })
 }
 
@@ -321,7 +320,7 @@ pub(super) fn start(draft: &mut Draft<'_>, id: &ContainerId) -> Result<Reply, Co
         check_links(draft.state(), service)?;
     }
     attach_networks(draft, &task)?;
-    services::clear_stopped(draft, &task);
+    slot::resume(draft, &task.service, [task.slot]);
     if slot::has_ended_or_is_stopping(&task) && slot::may_run_again(draft.state(), &task) {
         let cause = RerunCause::User(WaitsFor::Nothing);
         slot::rerun(
@@ -339,9 +338,8 @@ pub(super) fn start(draft: &mut Draft<'_>, id: &ContainerId) -> Result<Reply, Co
 /// command on a single container ignores `depends_on`.
 fn ignore_dependencies(draft: &mut Draft<'_>, id: &ContainerId) -> Result<Arc<Task>, CommandError> {
     let task = find(draft.state(), id)?;
-    let service = draft.state().service_of(&task);
-    let is_only_created = task.desired == DesiredState::Ready
-        && service.is_some_and(|service| service.stopped_slots.contains(&task.slot));
+    let is_only_created =
+        task.desired == DesiredState::Ready && draft.state().is_stopped(&task.service, task.slot);
     let is_waiting = task.status.state < TaskState::Assigned || is_only_created;
     if is_waiting && task.waits_for != WaitsFor::Nothing {
         draft.set_task(Task {
@@ -361,11 +359,9 @@ pub(super) fn stop(
     let task = find(draft.state(), id)?;
     let is_killed = request == StopRequest::kill() && is_active_replica(draft.state(), &task);
     if let Some(service) = draft.state().service_of(&task).cloned() {
-        services::update(draft, &service, |service| {
-            service.stopped_slots.insert(task.slot);
-            service.killed_slots.extend(is_killed.then_some(task.slot));
-            service.stop = request.clone();
-        });
+        let details = is_killed.then_some(Hold::Killed);
+        slot::stop(draft, &service.id, [task.slot], details.as_slice());
+        services::update(draft, &service, |service| service.stop = request.clone());
     }
     // Cancel the next run, which is still waiting for the previous one, and stop the previous one.
     let runs: Vec<Arc<Task>> = draft.state().container_tasks(id).cloned().collect();
@@ -387,7 +383,7 @@ pub(super) fn stop(
 fn is_active_replica(state: &State, task: &Task) -> bool {
     services::is_up(task)
         && (state.service_of(task))
-            .is_some_and(|it| !it.is_standalone() && !it.stopped_slots.contains(&task.slot))
+            .is_some_and(|it| !it.is_standalone() && !state.is_stopped(&it.id, task.slot))
 }
 
 pub(super) fn restart(
@@ -423,13 +419,8 @@ pub(super) fn remove(
     services::remove_task(draft, &task, running, volumes);
     let service = draft.state().service_of(&task).cloned();
     // During an update, another container may go on serving in the slot.
-    if let Some(service) = &service
-        && is_killed
-        && service.stopped_slots.contains(&task.slot)
-    {
-        services::update(draft, service, |service| {
-            service.killed_slots.insert(task.slot);
-        });
+    if is_killed && draft.state().is_stopped(&task.service, task.slot) {
+        slot::stop(draft, &task.service, [task.slot], &[Hold::Killed]);
     }
     if let Some(service) = service.filter(|service| service.is_standalone()) {
         let request = StopRequest {

@@ -26,6 +26,7 @@ use wharfie_model::id::NetworkId;
 use wharfie_model::pre_start;
 use wharfie_model::rollout::{Rollout, RolloutPhase};
 use wharfie_model::service::{AnonymousVolumes, Service, ServiceMode, ServiceSpec};
+use wharfie_model::slot::Hold;
 use wharfie_model::stack::{Stack, StackRecord};
 use wharfie_model::task::{DesiredState, StopRequest, Task};
 use wharfie_model::update_order::StopFirstReason;
@@ -272,7 +273,8 @@ fn is_due_step(
     replaced: &BTreeSet<String>,
 ) -> bool {
     let was_removed = |service: &Arc<Service>| {
-        !service.removed_slots.is_empty() && has_nothing_to_keep(before, service)
+        !before.held_slots(&service.id, &Hold::Removed).is_empty()
+            && has_nothing_to_keep(before, service)
     };
     step.pre_start_of.as_ref().is_some_and(|name| {
         replaced.contains(name) || before.service_named(stack, name).is_some_and(was_removed)
@@ -708,15 +710,13 @@ fn set_service(
     }
     let stays_stopped = names_only_scaled(options) && steps::is_on_hold(draft.state(), &old);
     if options.start == Start::Now && is_up && !stays_stopped {
-        service.clear_stopped_slots();
+        slot::resume_all(draft, &service.id);
         if let Some(job) = service.job_mut() {
             job.resume();
         }
     }
     autoscale::record(&old, &mut service, options, draft.now);
     let slots_to_create = slots_to_create(draft.state(), &service, replace, options.start);
-    service.stopped_slots.extend(&slots_to_create);
-    (service.removed_slots).retain(|slot| !slots_to_create.contains(slot));
     if service != *old {
         draft.push(Change::SetService(Arc::new(service.clone())));
     }
@@ -874,7 +874,7 @@ fn unreplaced_version(
 pub(super) fn serves(state: &State, service: &Service) -> bool {
     let mut active = slot::active(state, service).into_iter().peekable();
     // Canaries do not stand for the whole service just because its other containers are stopped.
-    let is_on_trial = service.open_canary().is_some() && !service.stopped_slots.is_empty();
+    let is_on_trial = service.open_canary().is_some() && state.has_stopped_slots(&service.id);
     active.peek().is_some()
         && !is_on_trial
         && active.all(|slot| {
@@ -933,9 +933,6 @@ fn new_service(draft: &mut Draft<'_>, stack: &str, spec: &ServiceSpec, options: 
         spec: spec.clone(),
         version: 1,
         versions: BTreeMap::from([(1, spec)]),
-        stopped_slots: BTreeSet::new(),
-        removed_slots: BTreeSet::new(),
-        killed_slots: BTreeSet::new(),
         stop: StopRequest::default(),
         removal: None,
         rollout: Rollout::default(),
@@ -958,7 +955,6 @@ fn new_service(draft: &mut Draft<'_>, stack: &str, spec: &ServiceSpec, options: 
         job.stop();
     }
     let slots_to_create = slots_to_create(draft.state(), &service, false, options.start);
-    service.stopped_slots.extend(&slots_to_create);
     draft.push(Change::SetService(Arc::new(service.clone())));
     create_slots(draft, &service, &slots_to_create, service.version);
 }

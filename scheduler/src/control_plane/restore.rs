@@ -59,7 +59,7 @@ pub fn stopped_services(state: &State) -> BTreeSet<String> {
         let is_stopped = if service.is_scheduled() {
             service.job.as_ref().is_some_and(|job| job.is_stopped)
         } else {
-            !service.stopped_slots.is_empty() && !slot::runs_once(state, service)
+            state.has_stopped_slots(&service.id) && !slot::runs_once(state, service)
         };
         if let Some(stack) = &service.stack
             && is_stopped

@@ -14,6 +14,7 @@ use super::deploy::{self, autoscale, steps};
 use super::error::CommandError;
 use super::history::{self, HistoryEntry};
 use super::services::{self, RerunScope};
+use crate::reconcile::slot;
 use crate::state::{Change, Draft};
 
 /// Wakes the named services that are asleep.
@@ -56,13 +57,13 @@ pub(super) fn scale(
         deploy::check_scale(draft.state(), &scaled)?;
         scaled.versions.insert(scaled.version, scaled.spec.clone());
         scaled.keep_scale();
-        scaled.clear_stopped_slots();
-        if scaled != *service {
+        let was_stopped = draft.state().has_stopped_slots(&service.id);
+        slot::resume_all(draft, &service.id);
+        if was_stopped || scaled != *service {
             scaled.stop = StopRequest::default();
             scaled.mark_updated(draft.now);
             draft.push(Change::SetService(Arc::new(scaled)));
         }
-        // The previous row records which containers a user has stopped.
         services::rerun_ended(draft, &service, RerunScope::ExceptOneShots);
         for step in before.stack_services(stack) {
             if step.removal.is_none() && pre_start::is_step_of(&step.spec, &service.spec.name) {
@@ -70,10 +71,10 @@ pub(super) fn scale(
                     let mode = pre_start::mode(&step.spec, ServiceMode::Replicated { replicas });
                     Arc::make_mut(&mut step.spec).mode = mode;
                     step.versions.insert(step.version, step.spec.clone());
-                    if !steps::is_on_hold(&before, step) {
-                        step.clear_stopped_slots();
-                    }
                 });
+                if !steps::is_on_hold(&before, step) {
+                    slot::resume_all(draft, &step.id);
+                }
                 if !service.rollout.is_paused() {
                     services::rerun_ended(draft, step, RerunScope::ExceptOneShots);
                 }

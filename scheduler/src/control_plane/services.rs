@@ -11,6 +11,7 @@ use wharfie_model::pre_start;
 use wharfie_model::rollout::{RolloutPhase, RolloutReason};
 use wharfie_model::schedule::{Overlap, RunCause, WaitingRun};
 use wharfie_model::service::{RollingRestart, Service};
+use wharfie_model::slot::Hold;
 use wharfie_model::stack::StackRemoval;
 use wharfie_model::task::{DesiredState, HealthStatus, StopRequest, Task, TaskState, WaitsFor};
 use wharfie_model::time::Timestamp;
@@ -203,13 +204,11 @@ pub(super) fn stop_service(
     let row = draft.state().service(&service.id).cloned();
     let service = row.as_deref().unwrap_or(service);
     let slots: BTreeSet<u32> = slot::layout(draft.state(), service).into_keys().collect();
-    update(draft, service, |service| {
-        if !slots.is_subset(&service.stopped_slots) {
-            service.stop = request.clone();
-        }
-        service.stopped_slots.extend(&slots);
-        service.killed_slots.clear();
-    });
+    if !slots.is_subset(&draft.state().held_slots(&service.id, &Hold::Stopped)) {
+        update(draft, service, |service| service.stop = request.clone());
+    }
+    slot::stop(draft, &service.id, slots, &[]);
+    slot::clear_hold(draft, &service.id, &Hold::Killed);
     Ok(())
 }
 
@@ -296,14 +295,15 @@ pub(super) fn start(
         let withdrawn = slot::withdrawn(draft.state(), &service);
         await_dependencies(draft, &service);
         let now = draft.now;
+        slot::resume(draft, &service.id, existing.into_iter().chain(withdrawn));
+        // A global service loses its container on a node that is drained.
+        if service.is_on_each_node() {
+            slot::resume_all(draft, &service.id);
+        }
+        let has_stopped_slots = draft.state().has_stopped_slots(&service.id);
         update(draft, &service, |service| {
             service.wake("started by the user", now);
-            service.resume_slots(existing.into_iter().chain(withdrawn));
-            // A global service loses its container on a node that is drained.
-            if service.is_on_each_node() {
-                service.clear_stopped_slots();
-            }
-            if service.stopped_slots.is_empty() {
+            if !has_stopped_slots {
                 // The signal and timeout of the last `stop` or `kill` do not apply to later stops.
                 service.stop = StopRequest::default();
             }
@@ -351,10 +351,8 @@ fn resume_migration(draft: &mut Draft<'_>, service: &Service) {
         return;
     }
     let start = draft.phase_start();
-    update(draft, service, |service| {
-        service.resume_slots(due);
-        service.resume(start);
-    });
+    slot::resume(draft, &service.id, due);
+    update(draft, service, |service| service.resume(start));
 }
 
 /// Ends the effect of `up --no-deps`, except for dependencies that were never deployed.
@@ -400,8 +398,6 @@ pub(super) fn rerun_ended(draft: &mut Draft<'_>, service: &Service, scope: Rerun
         service.spec.pre_start_of.is_none()
             && (scope == RerunScope::Ended || !slot::runs_once(draft.state(), service))
     };
-    // The caller may have changed the row.
-    let row = draft.state().service(&service.id);
     let mut containers = current_containers(draft.state(), service);
     if !has_ended {
         let successors = slot::last_tasks(draft.state(), service);
@@ -413,7 +409,7 @@ pub(super) fn rerun_ended(draft: &mut Draft<'_>, service: &Service, scope: Rerun
     }
     let ended: Vec<Arc<Task>> = containers
         .iter()
-        .filter(|task| row.is_some_and(|row| !row.stopped_slots.contains(&task.slot)))
+        .filter(|task| !draft.state().is_stopped(&service.id, task.slot))
         .filter(|task| slot::may_run_again(draft.state(), task))
         .filter(|task| slot::has_ended_or_is_stopping(task))
         .filter(|task| {
@@ -518,9 +514,7 @@ fn restart_service(
         ..request.clone()
     };
     let withdrawn = slot::withdrawn(draft.state(), service);
-    update(draft, service, |service| {
-        service.resume_slots(withdrawn.clone())
-    });
+    slot::resume(draft, &service.id, withdrawn.clone());
     let mut tasks = current_containers(draft.state(), service);
     if service.is_scheduled() {
         // The current run only, if there is one.
@@ -533,7 +527,7 @@ fn restart_service(
     }
     // A stopped container has no clients, so it need not wait for its turn.
     let (now, later): (Vec<_>, Vec<_>) = (tasks.into_iter())
-        .partition(|task| service.is_job() || service.stopped_slots.contains(&task.slot));
+        .partition(|task| service.is_job() || draft.state().is_stopped(&service.id, task.slot));
     for task in &now {
         restart_task(draft, task, &stop, waits_for);
     }
@@ -566,7 +560,7 @@ pub(super) fn restart_task(
     if task.desired == DesiredState::Remove {
         return;
     }
-    clear_stopped(draft, task);
+    slot::resume(draft, &task.service, [task.slot]);
     slot::restart(draft, task, request, waits_for);
 }
 
@@ -633,7 +627,7 @@ pub(super) fn restart_dependents(
 fn wait_of_dependent(state: &State, stack: &str, service: &Service) -> WaitsFor {
     let is_stopped = |name: &String| {
         let dependency = state.service_named(stack, name);
-        dependency.is_none_or(|dependency| !dependency.stopped_slots.is_empty())
+        dependency.is_none_or(|dependency| state.has_stopped_slots(&dependency.id))
     };
     // The service has been running without that dependency, and must not stay down because of it
     // now.
@@ -679,9 +673,7 @@ pub(super) fn remove_stopped(
             }
         }
         let withdrawn = slot::withdrawn(draft.state(), &service);
-        update(draft, &service, |service| {
-            service.removed_slots.extend(withdrawn)
-        });
+        slot::stop(draft, &service.id, withdrawn, &[Hold::Removed]);
     }
     Ok(Reply::Done)
 }
@@ -738,10 +730,7 @@ pub(super) fn remove_task(
         service.is_scheduled() && !slot::is_wanted(draft.state(), service, task.slot)
     };
     if let Some(service) = service.filter(|service| !has_other && !is_former(service)) {
-        update(draft, &service, |service| {
-            service.stopped_slots.insert(task.slot);
-            service.removed_slots.insert(task.slot);
-        });
+        slot::stop(draft, &service.id, [task.slot], &[Hold::Removed]);
     }
     // A run that is waiting for dependencies is simply canceled. The node knows the container
     // through the previous run.
@@ -790,7 +779,7 @@ pub(super) fn roll_back(
         draft.push(Change::SetService(back.clone()));
         steps::roll_back(draft, &back);
         // A container that the update never replaced may have exited since.
-        if back.stopped_slots.is_empty() {
+        if !draft.state().has_stopped_slots(&back.id) {
             rerun_ended(draft, &back, RerunScope::ExceptOneShots);
         }
     }
@@ -955,14 +944,6 @@ pub(super) fn abort_rollout(
 
 fn tasks(state: &State, service: &Service) -> Vec<Arc<Task>> {
     state.service_tasks(&service.id).cloned().collect()
-}
-
-pub(super) fn clear_stopped(draft: &mut Draft<'_>, task: &Task) {
-    if let Some(service) = draft.state().service_of(task).cloned() {
-        update(draft, &service, |service| {
-            service.resume_slots([task.slot]);
-        });
-    }
 }
 
 /// Applies `change` to a service's current row in the draft, and writes the row only if it changed.

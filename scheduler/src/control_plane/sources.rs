@@ -89,7 +89,7 @@ pub fn drift(state: &State, source: &Source) -> Option<String> {
         let service = state.service_named(&source.name, name);
         match service.filter(|service| service.removal.is_none()) {
             None => Some(format!("service {name} was removed")),
-            Some(service) if service.stopped_slots.is_empty() => None,
+            Some(service) if !state.has_stopped_slots(&service.id) => None,
             Some(_) => Some(format!("service {name} was stopped")),
         }
     })

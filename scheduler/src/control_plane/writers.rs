@@ -269,7 +269,7 @@ fn wanted_slots(state: &State, service: &Service) -> BTreeSet<u32> {
     }
     let mut slots = slot::active(state, service);
     if let Some((settings, replicas)) = service.spec.autoscaled()
-        && service.stopped_slots.is_empty()
+        && !state.has_stopped_slots(&service.id)
     {
         slots.extend(replicas.saturating_add(1)..=settings.max.min(replicas.saturating_add(2)));
     }

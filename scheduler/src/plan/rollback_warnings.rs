@@ -47,7 +47,7 @@ pub(super) fn of(
     let is_stopped = if service.is_scheduled() {
         service.job.as_ref().is_some_and(|job| job.is_stopped)
     } else {
-        !is_active && !service.stopped_slots.is_empty()
+        !is_active && commanded.has_stopped_slots(&service.id)
     };
     if is_stopped {
         let name = &service.spec.name;

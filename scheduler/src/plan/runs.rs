@@ -17,7 +17,7 @@ use crate::state::State;
 pub(super) fn has_new_run(before: &State, after: &State, service: &Service) -> bool {
     let starts = |task: &Arc<Task>| {
         let has_started = matches!(task.status.state, TaskState::Running | TaskState::Complete);
-        let is_due = task.desired <= DesiredState::Running && !awaits_start(service, task);
+        let is_due = task.desired <= DesiredState::Running && !awaits_start(after, task);
         match before.tasks.get(&task.id) {
             None => has_started || is_due,
             Some(old) if old.status.state >= TaskState::Starting => false,

@@ -30,14 +30,23 @@ use crate::state::{Change, Draft, State};
 
 /// How long a replica that is starting holds back further ones. It may never start.
 const START_PATIENCE: Duration = Duration::from_secs(60);
+const WAKE_TIMEOUT: Duration = Duration::from_secs(2 * 60);
 /// Limits how often requests start a program that exits at once.
 const EXIT_DELAY: Duration = Duration::from_secs(2);
+
+/// Returns how long a request waits for a container, if the service may be asleep or waking up. A stopped replica
+/// suspends the autoscaler.
+pub(crate) fn wake_timeout(state: &State, service: &Service) -> Option<Duration> {
+    let (settings, _) = service.spec.autoscaled()?;
+    (settings.min == 0 && !state.has_stopped_slots(&service.id))
+        .then(|| settings.wake_timeout.unwrap_or(WAKE_TIMEOUT))
+}
 
 pub(super) fn pass(draft: &mut Draft<'_>) {
     let state = draft.state();
     let measured: Vec<Arc<Service>> = (draft.load().autoscaled())
         .filter_map(|id| state.services.get(id))
-        .filter(|service| service.removal.is_none() && !service.has_stopped_replica())
+        .filter(|service| service.removal.is_none() && !state.has_stopped_slots(&service.id))
         .cloned()
         .collect();
     for service in measured {

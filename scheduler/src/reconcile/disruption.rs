@@ -145,7 +145,6 @@ impl<'a> Budget<'a> {
         let is_available = |task: &&Arc<Task>| {
             let node = task.node.as_ref().and_then(|id| state.nodes.get(id));
             slot::takes_requests(state, task)
-                && !service.stopped_slots.contains(&task.slot)
                 && state
                     .slot(&service.id, task.slot)
                     .is_none_or(|row| row.holds.is_empty())

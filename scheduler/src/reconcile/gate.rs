@@ -24,6 +24,7 @@ use wharfie_model::rollout::RolloutPhase;
 use wharfie_model::service::{
     Dependency, DependencyCondition, Service, ServiceMode, ServiceSpec, UpdateOrder,
 };
+use wharfie_model::slot::Hold;
 use wharfie_model::task::{DesiredState, Health, HealthStatus, Task, TaskState, WaitsFor};
 
 use self::rerun::Rerun;
@@ -124,7 +125,7 @@ pub(super) fn pass(draft: &mut Draft<'_>) -> Vec<Arc<Task>> {
             draft.set_pending_reason(&task, UNMIGRATED);
             continue;
         }
-        if is_exempt(&service, &task) {
+        if is_exempt(draft.state(), &task) {
             match creation::earlier_user_of_volume(draft.state(), &service, &task) {
                 Some(reason) => draft.set_pending_reason(&task, reason),
                 None => open.push(task.clone()),
@@ -220,8 +221,8 @@ fn is_former(removed: &Service, service: &Service) -> bool {
 
 /// Returns whether the task is exempt from waiting: containers that are only created, not started,
 /// wait for no condition.
-fn is_exempt(service: &Service, task: &Task) -> bool {
-    task.waits_for == WaitsFor::Nothing || service.stopped_slots.contains(&task.slot)
+fn is_exempt(state: &State, task: &Task) -> bool {
+    task.waits_for == WaitsFor::Nothing || state.is_stopped(&task.service, task.slot)
 }
 
 /// Returns whether a container must never start, because the migrations of its version never ran.
@@ -429,7 +430,9 @@ fn prepares_added_replica(
     let step = (service.stack.as_deref()).and_then(|stack| state.service_named(stack, dependency));
     needs == Needs::ALL
         && service.rollout.is_finished()
-        && step.is_some_and(|step| step.spec.per_replica && step.removed_slots.is_empty())
+        && step.is_some_and(|step| {
+            step.spec.per_replica && state.held_slots(&step.id, &Hold::Removed).is_empty()
+        })
 }
 
 /// Checks a stopped source of `volumes_from` that a rollback or `--no-deps` does not start. Its
@@ -578,7 +581,7 @@ fn check_dependency(
             {
                 Gate::Failed(format!("the update of dependency {name} was paused"))
             }
-            None if service.stopped_slots.contains(&slot) => stopped(name),
+            None if state.is_stopped(&service.id, slot) => stopped(name),
             None if slot::last(state, service, slot)
                 .is_some_and(|old| old.version != service.version && slot::is_serving(old)) =>
             {
@@ -619,11 +622,9 @@ fn gate_of_dependency(
 ) -> Gate {
     let name = &service.spec.name;
     let ended = restart::is_final(state, task);
-    let stopped_slots = service.stopped_slots.contains(&task.slot);
+    let is_stopped = state.is_stopped(&service.id, task.slot);
     match condition {
-        DependencyCondition::ServiceStarted
-            if has_run(state, task) && !(ended && stopped_slots) =>
-        {
+        DependencyCondition::ServiceStarted if has_run(state, task) && !(ended && is_stopped) => {
             return Gate::Open;
         }
         DependencyCondition::ServiceHealthy
@@ -640,7 +641,7 @@ fn gate_of_dependency(
         | DependencyCondition::ServiceHealthy
         | DependencyCondition::ServiceCompletedSuccessfully => {}
     }
-    if stopped_slots {
+    if is_stopped {
         return stopped(name);
     }
     if ended && task.status.state == TaskState::Complete {

@@ -127,7 +127,7 @@ fn is_irreplaceable(state: &State, node: &Node, service: &Service, task: &Task) 
 fn holds_up_its_slot(state: &State, service: &Service, task: &Task) -> bool {
     let is_successor =
         |other: &Arc<Task>| other.slot == task.slot && other.container != task.container;
-    !service.stopped_slots.contains(&task.slot)
+    !state.is_stopped(&service.id, task.slot)
         && (task.stopped_as_unhealthy.is_some()
             || state.service_tasks(&service.id).any(is_successor))
 }
@@ -166,7 +166,7 @@ fn waits_for_node(state: &State, task: &Task) -> bool {
     };
     node.availability == Availability::Drain
         && service.removal.is_none()
-        && !service.stopped_slots.contains(&task.slot)
+        && !state.is_stopped(&service.id, task.slot)
         && (!service.is_on_each_node() || data::keeps_anonymous_volumes(service, task))
         && !service.is_standalone()
         // A job's former runs are left as they ended.

@@ -29,7 +29,7 @@ pub(super) fn pass(draft: &mut Draft<'_>) {
         .filter(|service| service.removal.is_none())
         .flat_map(|service| {
             slot::last_tasks(state, service)
-                .filter(move |task| has_just_failed(service, task))
+                .filter(move |task| has_just_failed(state, task))
                 .map(move |task| (service.clone(), task.clone()))
         })
         .collect();
@@ -42,11 +42,11 @@ pub(super) fn pass(draft: &mut Draft<'_>) {
 
 /// Returns whether a container's first start has failed, and no earlier decision has seen the
 /// failure.
-fn has_just_failed(service: &Service, task: &Task) -> bool {
+fn has_just_failed(state: &State, task: &Task) -> bool {
     task.status.has_failed_to_start()
         && task.desired <= DesiredState::Running
         && task.failed_nodes < MAX_FAILED_NODES
-        && !service.stopped_slots.contains(&task.slot)
+        && !state.is_stopped(&task.service, task.slot)
 }
 
 fn should_move(state: &State, service: &Service, task: &Task, now: Timestamp) -> bool {

@@ -359,7 +359,7 @@ fn is_wanted(state: &State, service: &Service, task: &Task) -> bool {
     service.removal.is_none()
         // An old version runs until its slot is updated, but an old job is over.
         && (task.version == service.version || !service.is_job())
-        && !service.stopped_slots.contains(&task.slot)
+        && !state.is_stopped(&service.id, task.slot)
         && slot::is_wanted(state, service, task.slot)
 }
 

@@ -151,7 +151,7 @@ pub(super) fn evaluate(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Opt
 fn skipped_slots(state: &State, service: &Service) -> BTreeSet<u32> {
     let is_left_behind = |task: &&Arc<Task>| {
         service.rollout.phase == RolloutPhase::Updating
-            && service.stopped_slots.contains(&task.slot)
+            && state.is_stopped(&service.id, task.slot)
             && task.version != service.version
             && task.desired != DesiredState::Remove
     };
@@ -190,7 +190,7 @@ fn reason_to_pause(state: &State, service: &Service) -> Option<String> {
     let is_old = |task: &Arc<Task>| task.version != service.version;
     // A surplus container gets no successor, and one that is only created waits for no dependency.
     let is_open = |task: &Arc<Task>| {
-        let waits = slot::is_held_back(task) && !service.stopped_slots.contains(&task.slot);
+        let waits = slot::is_held_back(task) && !state.is_stopped(&service.id, task.slot);
         (is_old(task) || waits) && slot::is_wanted(state, service, task.slot)
     };
     let can_pause = state.service_tasks(&service.id).any(is_old)
@@ -315,7 +315,8 @@ fn replace_canaries(draft: &mut Draft<'_>, service: &Arc<Service>) -> Arc<Servic
 /// Returns whether an update that awaits promotion has too few canaries. A canary that a user has
 /// removed is missed only once its slot may run again.
 fn lacks_canaries(state: &State, service: &Service) -> bool {
-    let waits = service.rollout.phase == RolloutPhase::Canary && service.stopped_slots.is_empty();
+    let waits =
+        service.rollout.phase == RolloutPhase::Canary && !state.has_stopped_slots(&service.id);
     (service.open_canary().filter(|_| waits)).is_some_and(|canary| {
         let is_canary = |task: &&Arc<Task>| {
             task.version == service.version && task.desired != DesiredState::Remove

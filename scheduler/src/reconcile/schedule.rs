@@ -69,7 +69,7 @@ fn step(draft: &mut Draft<'_>, service: &Arc<Service>) -> Option<Timestamp> {
         run.outcome = Some(outcome);
     }
     if job.current().is_none() {
-        changed.clear_stopped_slots();
+        slot::resume_all(draft, &service.id);
     }
     if !changed.rollout.is_finished() {
         // The rollout began before the service had a schedule. The next run uses the new version
@@ -83,7 +83,7 @@ fn step(draft: &mut Draft<'_>, service: &Arc<Service>) -> Option<Timestamp> {
         match job.current() {
             None => begin(draft, service, &mut job, waiting),
             Some(run) if schedule.overlap == Overlap::Replace => {
-                changed.stopped_slots.extend(run.slots());
+                slot::stop(draft, &service.id, run.slots(), &[]);
                 changed.stop = StopRequest::default();
             }
             Some(_) => {}
@@ -226,7 +226,7 @@ fn replace_lost(draft: &mut Draft<'_>, service: &Service, job: &JobState) {
     let lost: Vec<u32> = current_tasks(draft.state(), service, job)
         .filter(|task| task.status.state == TaskState::Orphaned)
         .map(|task| task.slot)
-        .filter(|slot| !service.stopped_slots.contains(slot))
+        .filter(|slot| !draft.state().is_stopped(&service.id, *slot))
         .collect();
     for slot in lost {
         let new = slot::new_container(draft, service, slot, None, None);
@@ -241,7 +241,7 @@ fn replace_unplaced(draft: &mut Draft<'_>, service: &Service, job: &JobState) {
     let outdated: Vec<Arc<Task>> = current_tasks(draft.state(), service, job)
         .filter(|task| task.version != service.version && task.desired == DesiredState::Running)
         .filter(|task| !is_on_node(task) && (!is_restart(task) || task.status.is_unschedulable()))
-        .filter(|task| !service.stopped_slots.contains(&task.slot))
+        .filter(|task| !draft.state().is_stopped(&service.id, task.slot))
         .cloned()
         .collect();
     for task in outdated {

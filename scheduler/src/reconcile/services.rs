@@ -45,7 +45,7 @@ fn fill(draft: &mut Draft<'_>, service: &Service) {
     let state = draft.state();
     let mut layout = slot::layout(state, service);
     layout.retain(|number, _| {
-        slot::last(state, service, *number).is_none() && !service.stopped_slots.contains(number)
+        slot::last(state, service, *number).is_none() && !state.is_stopped(&service.id, *number)
     });
     let rollout = &service.rollout;
     // The number of canaries stays the same.
@@ -64,7 +64,7 @@ fn fill(draft: &mut Draft<'_>, service: &Service) {
 
 /// Returns whether the service's version has been deployed, so that another replica needs nothing that its first
 /// containers had to wait for. A `per_replica` step is needed by each.
-fn is_simply_running(state: &State, service: &Service) -> bool {
+pub(crate) fn is_simply_running(state: &State, service: &Service) -> bool {
     let stack = service.stack.as_deref().unwrap_or_default();
     let dependencies = service.spec.depends_on.keys();
     let mut dependencies = dependencies.filter_map(|name| state.service_named(stack, name));

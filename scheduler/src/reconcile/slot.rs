@@ -35,6 +35,7 @@ pub(super) use self::step::{pass, start, tidy};
 pub(crate) use self::view::serves_alone;
 pub use self::write::{RerunCause, rerun, restart};
 pub(crate) use self::write::{
-    create, discard_successor, dismiss, fill, has_something_to_keep, hold, keeping_log, recreate,
-    release_holds, remove, replace_lost, request_successor, run_again, transfer, withdraw,
+    clear_hold, create, discard_successor, dismiss, fill, has_something_to_keep, hold, keeping_log,
+    recreate, release_holds, remove, replace_lost, request_successor, resume, resume_all,
+    run_again, stop, transfer, withdraw,
 };

@@ -38,11 +38,6 @@ pub(super) fn pass(draft: &mut Draft<'_>) {
     }
 }
 
-/// Returns whether the task is being stopped, or will be.
-fn is_ending(service: &Service, task: &Task) -> bool {
-    service.removal.is_some() || service.stopped_slots.contains(&task.slot)
-}
-
 /// Returns whether this is a running task, or an earlier run of a running container. A deployment
 /// may still keep the container, and cannot undo the removal of one of its runs.
 fn is_in_use(state: &State, task: &Task) -> bool {
@@ -64,7 +59,9 @@ pub(super) struct Dependents {
 impl Dependents {
     /// Returns whether a direct or indirect dependent of the service has yet to stop.
     pub(super) fn are_stopping(&mut self, state: &State, service: &Service) -> bool {
-        self.any_running(state, service, is_ending)
+        self.any_running(state, service, |other, task| {
+            other.removal.is_some() || state.is_stopped(&other.id, task.slot)
+        })
     }
 
     /// Returns whether a direct or indirect dependent of the service has yet to stop for a drain or a copy.
@@ -72,7 +69,9 @@ impl Dependents {
         self.any_running(state, service, |other, task| {
             let row = state.slot(&other.id, task.slot);
             other.spec.name != service.spec.name
-                && row.is_some_and(|row| row.holds.iter().any(|hold| *hold != Hold::Successor))
+                && row.is_some_and(|row| {
+                    matches!(row.holds.first(), Some(Hold::Drain | Hold::Copy(_)))
+                })
         })
     }
 

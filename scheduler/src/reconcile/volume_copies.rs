@@ -86,11 +86,7 @@ fn has_expired(copy: &VolumeCopy, now: Timestamp) -> bool {
 fn stop_users(draft: &mut Draft<'_>, volume: &str) {
     for task in affected(draft.state(), volume) {
         let state = draft.state();
-        let is_stopped = state
-            .service_of(&task)
-            .is_none_or(|service| service.stopped_slots.contains(&task.slot));
-        if !is_stopped
-            && !task.status.state.is_terminal()
+        if !task.status.state.is_terminal()
             && !must_finish(state, &task)
             && slot::is_latest_run(state, &task)
         {

@@ -456,7 +456,6 @@ impl ServiceEntry {
             && !row.is_rebalancing()
             && !row.is_rebalance_due()
             && row.job.is_none()
-            && row.stopped_slots.is_empty()
             // It depends on the containers of other services.
             && !row.spec.container.shares_with_others()
             && last == replicas

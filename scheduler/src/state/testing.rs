@@ -1,7 +1,7 @@
 //! States drawn as text, for tests. Each line is one run: `c running exit=3 health=healthy on=net`.
 #![allow(clippy::unwrap_used, reason = "a wrong drawing fails its test")]
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
@@ -51,7 +51,13 @@ pub fn with_slots(mut state: State) -> State {
         .values()
         .filter(|task| task.desired != DesiredState::Remove)
     {
-        let new = || Slot::new(task.service.clone(), task.slot);
+        let known = state.slot(&task.service, task.slot);
+        let new = || {
+            known.map_or_else(
+                || Slot::new(task.service.clone(), task.slot),
+                |row| Slot::clone(row),
+            )
+        };
         let slot = slots.entry((&task.service, task.slot)).or_insert_with(new);
         if *slot.owner.get_or_insert_with(|| task.container.clone()) != task.container {
             slot.successor = Some(Successor {
@@ -87,9 +93,6 @@ pub(crate) fn service(name: &str) -> Service {
         spec: Arc::new(spec),
         version: 1,
         versions: BTreeMap::new(),
-        stopped_slots: BTreeSet::new(),
-        removed_slots: BTreeSet::new(),
-        killed_slots: BTreeSet::new(),
         stop: StopRequest::default(),
         removal: None,
         rollout: Rollout::default(),

@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 use wharfie_model::autoscale::{Autoscale, ScalingStep};
 use wharfie_model::service::Service;
+
+use crate::state::State;
 use wharfie_syntax::human;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,10 +19,10 @@ pub struct Scaling {
 
 impl Scaling {
     /// Returns `None` unless the service is autoscaled.
-    pub(super) fn of(service: &Service) -> Option<Self> {
+    pub(super) fn of(state: &State, service: &Service) -> Option<Self> {
         let (settings, _) = service.spec.autoscaled()?;
         let mut notes = vec![describe(&settings)];
-        if service.has_stopped_replica() {
+        if state.has_stopped_slots(&service.id) {
             notes.push("not scaled or woken while a container is stopped or removed; `wharfie up` resumes it".to_owned());
         } else if !service.rollout.is_finished() {
             notes.push("not scaled down until its rollout has finished".to_owned());

@@ -81,15 +81,15 @@ pub async fn run(manager: ManagerHandle, puller: Arc<Puller>, deploy: Deployer) 
 fn following(state: &State) -> impl Iterator<Item = (&Arc<Service>, Duration)> {
     let services = state.services.values();
     services
-        .filter(|service| service.removal.is_none() && !is_stopped(service))
+        .filter(move |service| service.removal.is_none() && !is_stopped(state, service))
         .filter_map(|service| Some((service, service.spec.policy.follow?)))
         .filter(move |(service, _)| !exited::is_done(state, service))
 }
 
 /// Returns whether a user has stopped all or part of the service, in which case a deployment would
 /// start it.
-fn is_stopped(service: &Service) -> bool {
-    !service.stopped_slots.is_empty() || service.job.as_ref().is_some_and(|job| job.is_stopped)
+fn is_stopped(state: &State, service: &Service) -> bool {
+    state.has_stopped_slots(&service.id) || service.job.as_ref().is_some_and(|job| job.is_stopped)
 }
 
 /// Returns a service and all the services that must complete before it starts.

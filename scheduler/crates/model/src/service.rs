@@ -374,15 +374,6 @@ pub struct Service {
     pub version: u64,
     /// The specs that tasks still run, by version, including the current one.
     pub versions: BTreeMap<u64, Arc<ServiceSpec>>,
-    /// Slots that a user stopped: they stay empty until a user starts them.
-    pub stopped_slots: BTreeSet<u32>,
-    /// The stopped slots whose container a user has removed. `start` leaves them empty.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub removed_slots: BTreeSet<u32>,
-    /// The stopped slots whose container was killed, although nobody stopped the service. They count
-    /// as missing replicas.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub killed_slots: BTreeSet<u32>,
     /// Signal and grace period for the stopped slots.
     pub stop: StopRequest,
     /// Set by a removal; the row is removed with the last container.
@@ -432,22 +423,6 @@ pub struct RollingRestart {
 }
 
 impl Service {
-    /// Allows all slots to have a running container again.
-    pub fn clear_stopped_slots(&mut self) {
-        self.stopped_slots.clear();
-        self.removed_slots.clear();
-        self.killed_slots.clear();
-    }
-
-    /// Allows these slots to have a running container again.
-    pub fn resume_slots(&mut self, slots: impl IntoIterator<Item = u32>) {
-        for slot in slots {
-            self.stopped_slots.remove(&slot);
-            self.removed_slots.remove(&slot);
-            self.killed_slots.remove(&slot);
-        }
-    }
-
     /// Records a change of the spec.
     pub fn mark_updated(&mut self, now: Timestamp) {
         self.updated_at = now;

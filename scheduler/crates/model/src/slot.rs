@@ -66,14 +66,31 @@ pub enum Cause {
     Move,
 }
 
-/// The reason why the owner of a slot must not run.
+/// The reason why the owner of a slot must not run. An earlier variant takes precedence.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Hold {
+    /// A user has stopped the slot, or has only created its container. It lasts until a user starts the slot.
+    Stopped,
+    /// Accompanies `Stopped` if a user has removed the container. `start` then leaves the slot empty.
+    Removed,
+    /// Accompanies `Stopped` if the container was killed, although nobody stopped the service. The slot then counts as
+    /// a missing replica.
+    Killed,
     /// Its successor cannot run beside it.
     Successor,
     /// Its node is drained, and no other node has its data.
     Drain,
     /// The volume with this name is being copied.
     Copy(String),
+}
+
+impl Hold {
+    /// Returns whether only a command ends the hold.
+    pub fn is_by_user(&self) -> bool {
+        match self {
+            Self::Stopped | Self::Removed | Self::Killed => true,
+            Self::Successor | Self::Drain | Self::Copy(_) => false,
+        }
+    }
 }

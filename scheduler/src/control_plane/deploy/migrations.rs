@@ -16,6 +16,7 @@ use wharfie_model::dependency::{self, DependencyGraph};
 use wharfie_model::deployment::DeploymentCause;
 use wharfie_model::rollout::RolloutPhase;
 use wharfie_model::service::{DependencyCondition, Service};
+use wharfie_model::slot::Hold;
 use wharfie_model::task::{DesiredState, Task, TaskState, WaitsFor};
 
 use crate::control_plane::services::is_up;
@@ -117,8 +118,10 @@ fn are_pending(state: &State, service: &Service) -> bool {
                     && task.status.state == TaskState::Complete
             })
         };
-        (slot::layout(state, migration).into_keys())
-            .any(|number| !has_completed(number) && !migration.removed_slots.contains(&number))
+        let removed = state.held_slots(&migration.id, &Hold::Removed);
+        slot::layout(state, migration)
+            .into_keys()
+            .any(|number| !has_completed(number) && !removed.contains(&number))
     };
     let ends = DependencyCondition::ServiceCompletedSuccessfully;
     !service.is_job()

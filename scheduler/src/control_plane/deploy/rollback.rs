@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use wharfie_model::dependency::{DependencyGraph, shared_with};
 use wharfie_model::deployment::Deployment;
+use wharfie_model::schedule::JobState;
 use wharfie_model::service::{RestartCondition, Service};
 use wharfie_model::task::{DesiredState, Task, TaskState, WaitsFor};
 
@@ -185,7 +186,7 @@ pub(in crate::control_plane) fn is_in_service(state: &State, service: &Service) 
 }
 
 fn is_stopped(state: &State, service: &Service) -> bool {
-    !service.stopped_slots.is_empty() && slot::active(state, service).is_empty()
+    state.has_stopped_slots(&service.id) && slot::active(state, service).is_empty()
 }
 
 /// Returns whether all containers have exited for good, and nothing shows that the service is a
@@ -261,11 +262,13 @@ fn needed(state: &State, before: &State, scope: &Scope<'_>) -> BTreeSet<String> 
 
 /// Leaves a service as `stop` does.
 fn hold(draft: &mut Draft<'_>, service: &Service) {
+    if service.is_scheduled() {
+        return services::update(draft, service, |service| {
+            service.job_mut().into_iter().for_each(JobState::stop)
+        });
+    }
     let slots = slot::layout(draft.state(), service).into_keys();
-    services::update(draft, service, |service| match service.job_mut() {
-        Some(job) => job.stop(),
-        None => service.stopped_slots.extend(slots),
-    });
+    slot::stop(draft, &service.id, slots, &[]);
 }
 
 /// Replaces the containers of other versions that were created in stopped slots but never started.
@@ -279,7 +282,7 @@ pub(in crate::control_plane) fn replace_created(draft: &mut Draft<'_>, service: 
         task.desired == DesiredState::Ready
             && !task.status.state.is_terminal()
             && task.version != service.version
-            && service.stopped_slots.contains(&task.slot)
+            && state.is_stopped(&service.id, task.slot)
             && slot::owner(state, &service, task.slot)
                 .is_none_or(|owner| owner.version != service.version)
     };
@@ -306,7 +309,7 @@ fn replace_stopped(draft: &mut Draft<'_>, service: &Service) {
             .filter(|task| task.slot == *slot && slot::is_latest_run(state, task))
             .filter(|task| task.desired != DesiredState::Remove)
             .peekable();
-        service.stopped_slots.contains(slot)
+        state.is_stopped(&service.id, *slot)
             && tasks.peek().is_some()
             && tasks.all(|task| task.version != service.version)
     };

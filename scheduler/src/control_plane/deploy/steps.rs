@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use wharfie_model::pre_start::{self, is_step_of};
 use wharfie_model::service::{Service, ServiceMode, ServiceSpec};
+use wharfie_model::slot::Hold;
 use wharfie_model::stack::Stack;
 use wharfie_model::task::{DesiredState, StopRequest, Task, TaskState};
 
@@ -130,8 +131,7 @@ fn redefine(draft: &mut Draft<'_>, step: &Service, spec: ServiceSpec) {
     if !(slots.keys()).all(|number| slot::last(state, step, *number).is_some_and(has_completed)) {
         // As after `rm`, the step stays out of the way until a command needs it.
         unfinished.extend(state.service_tasks(&step.id).cloned());
-        changed.stopped_slots.extend(slots.keys());
-        changed.removed_slots.extend(slots.keys());
+        slot::stop(draft, &step.id, slots.into_keys(), &[Hold::Removed]);
     }
     draft.push(Change::SetService(Arc::new(changed)));
     for task in unfinished {

@@ -163,7 +163,6 @@ fn become_service(draft: &mut Draft<'_>, stack: &Stack, containers: &BTreeMap<u3
     if replica_number(stack, first).is_some() {
         before.container_name = None;
     }
-    let mut stopped_slots = BTreeSet::new();
     for (&slot, container) in containers {
         if container.id == first.id {
             restore_anonymous_volumes(draft, stack, container, &mut before);
@@ -171,7 +170,6 @@ fn become_service(draft: &mut Draft<'_>, stack: &Stack, containers: &BTreeMap<u3
             let own = &mut ServiceSpec::clone(&container.spec);
             restore_anonymous_volumes(draft, stack, container, own);
         }
-        stopped_slots.extend((!container.stopped_slots.is_empty()).then_some(slot));
         slot::transfer(draft, container, first, slot);
         if container.id != first.id {
             draft.push(Change::RemoveService(container.id.clone()));
@@ -184,7 +182,6 @@ fn become_service(draft: &mut Draft<'_>, stack: &Stack, containers: &BTreeMap<u3
     services::update(draft, first, |service| {
         service.versions = BTreeMap::from([(service.version, Arc::new(before))]);
         service.spec = Arc::new(spec);
-        service.stopped_slots = stopped_slots;
     });
 }
 

@@ -162,7 +162,7 @@ fn check_rest(world: &World) {
             let last = slots
                 .get(&task.slot)
                 .is_some_and(|last| last.container == task.container);
-            let is_stopped = service.stopped_slots.contains(&task.slot);
+            let is_stopped = state.is_stopped(&service.id, task.slot);
             let live = slot::is_live(task);
             let ready = task.desired == DesiredState::Ready;
             assert!(!live || !is_stopped || ready, "{} was stopped", task.name);

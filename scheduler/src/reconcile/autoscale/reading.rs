@@ -80,7 +80,7 @@ impl Reading {
             // An update, a restart or a stop changes the capacity and the load in unknown ways.
             is_complete: service.rollout.is_finished()
                 && service.restart.is_none()
-                && !service.has_stopped_replica()
+                && !state.has_stopped_slots(&service.id)
                 && slots.values().all(|it| *it != Replica::Unavailable),
             ..Self::default()
         };

@@ -139,7 +139,7 @@ fn was_refused(state: &State, task: &Task) -> bool {
         && task.desired != DesiredState::Remove
         && awaited::had_anonymous_volumes(state, task)
         && state.service_of(task).is_some_and(|service| {
-            service.removal.is_none() && !service.stopped_slots.contains(&task.slot)
+            service.removal.is_none() && !state.is_stopped(&service.id, task.slot)
         })
 }
 

@@ -35,7 +35,7 @@ pub(super) fn earlier_user_of_volume(
         };
         let shares = (dependency.spec.container.named_volumes()).any(|it| volumes.contains(it));
         let mut tasks = state.service_tasks(&dependency.id);
-        if shares && tasks.any(|task| is_being_created(state, dependency, task)) {
+        if shares && tasks.any(|task| is_being_created(state, task)) {
             return Some(format!("waiting for dependency {name} to be created"));
         }
         queue.extend(dependencies_of(&dependency.spec));
@@ -44,10 +44,10 @@ pub(super) fn earlier_user_of_volume(
 }
 
 /// A task that waits for conditions of its own does not count, since it may wait forever.
-fn is_being_created(state: &State, service: &Service, task: &Task) -> bool {
+fn is_being_created(state: &State, task: &Task) -> bool {
     task.desired <= DesiredState::Running
         && task.status.state < TaskState::Ready
-        && (task.status.state >= TaskState::Assigned || is_exempt(service, task))
+        && (task.status.state >= TaskState::Assigned || is_exempt(state, task))
         && is_new(state, task)
 }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use wharfie_model::dependency::shared_with;
 use wharfie_model::service::{DependencyCondition, Service};
+use wharfie_model::slot::Hold;
 use wharfie_model::task::{DesiredState, Task, TaskState, WaitsFor};
 use wharfie_model::time::Timestamp;
 
@@ -60,7 +61,8 @@ impl Rerun {
     pub(super) fn skips(self, state: &State, dependent: &Service, dependency: &Service) -> bool {
         let mut tasks = slot::last_tasks(state, dependency).peekable();
         if tasks.peek().is_none() {
-            return dependency.spec.pre_start_of.is_some() && !dependency.removed_slots.is_empty();
+            return dependency.spec.pre_start_of.is_some()
+                && !state.held_slots(&dependency.id, &Hold::Removed).is_empty();
         }
         self.requested_at.is_none()
             && tasks.all(|task| place::waits_for_drained_node(state, dependency, task))

@@ -176,7 +176,7 @@ fn watch(
     if !slot::is_wanted(state, service, open.slot) {
         return give_up(draft, service, open, new, canceled(SERVICE_CHANGED));
     }
-    if service.removal.is_some() || service.stopped_slots.contains(&open.slot) {
+    if service.removal.is_some() || state.is_stopped(&service.id, open.slot) {
         return give_up(draft, service, open, new, canceled("it was stopped"));
     }
     let Some(new_run) = state

@@ -38,7 +38,7 @@ pub(super) fn of_service(state: &State, service: &Service) -> Option<String> {
         let serves = |task: &&Arc<Task>| {
             slot::takes_requests(state, task)
                 && !state.is_status_stale(task)
-                && !service.stopped_slots.contains(number)
+                && !state.is_stopped(&service.id, *number)
         };
         let problem = match slot::last(state, service, *number).filter(serves) {
             None => "is not serving",

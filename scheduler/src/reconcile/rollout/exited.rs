@@ -63,7 +63,7 @@ pub(crate) fn hold(draft: &mut Draft<'_>, service: &Service) {
     let layout = slot::layout(state, service);
     let slots: BTreeSet<u32> = layout.keys().copied().collect();
     let mut held = service.clone();
-    held.stopped_slots.extend(&slots);
+    slot::stop(draft, &held.id, slots.iter().copied(), &[]);
     held.rollout.held_slots = slots;
     draft.push(Change::SetService(Arc::new(held.clone())));
     for number in layout.into_keys() {

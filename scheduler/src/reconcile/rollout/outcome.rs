@@ -70,7 +70,7 @@ pub(super) fn of(
             tally.add(SlotState::NotStarted);
         }
     }
-    let is_stopped = active.is_empty() && !service.stopped_slots.is_empty();
+    let is_stopped = active.is_empty() && state.has_stopped_slots(&service.id);
     let has_missing = active.len() > slots.len();
     if let Some(failure) = tally.too_many(service, slots) {
         return failure;

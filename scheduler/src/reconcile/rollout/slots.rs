@@ -14,7 +14,7 @@ use wharfie_model::node::{Availability, Node, NodeState, NodeStatus};
 use wharfie_model::quantity::plural;
 use wharfie_model::rollout::{MIN_RUN, RolloutPhase};
 use wharfie_model::service::{Service, UpdateOrder};
-use wharfie_model::slot::{Cause, Slot as SlotRow};
+use wharfie_model::slot::{Cause, Hold, Slot as SlotRow};
 use wharfie_model::task::{DesiredState, HealthStatus, Task, TaskState};
 use wharfie_model::time::Timestamp;
 
@@ -140,7 +140,7 @@ fn read<'a>(
     let kept = owner.filter(|owner| match mode {
         _ if owner.version == service.version => true,
         RolloutMode::Active => false,
-        RolloutMode::Waiting => is_in_service(state, owner) || !row.holds.is_empty(),
+        RolloutMode::Waiting => is_in_service(state, owner) || row.holds.contains(&Hold::Successor),
         RolloutMode::Paused => true,
     });
     let successor = slot::successor_of(state, row).and_then(|(new, cause)| {

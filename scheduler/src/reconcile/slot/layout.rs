@@ -8,6 +8,7 @@ use wharfie_model::id::NodeId;
 use wharfie_model::node::{Availability, NodeStatus};
 use wharfie_model::schedule::JobRun;
 use wharfie_model::service::{DependencyCondition, RestartCondition, Service, ServiceMode};
+use wharfie_model::slot::Hold;
 use wharfie_model::task::{DesiredState, Task, TaskState};
 
 use super::roles::owner;
@@ -135,7 +136,7 @@ pub fn is_wanted(state: &State, service: &Service, slot: u32) -> bool {
 /// Returns the slots that should have a running container.
 pub fn active(state: &State, service: &Service) -> BTreeSet<u32> {
     let mut slots: BTreeSet<u32> = layout(state, service).into_keys().collect();
-    slots.retain(|slot| !service.stopped_slots.contains(slot));
+    slots.retain(|slot| !state.is_stopped(&service.id, *slot));
     slots
 }
 
@@ -146,8 +147,11 @@ pub(crate) fn withdrawn(state: &State, service: &Service) -> BTreeSet<u32> {
         return BTreeSet::new();
     }
     let is_empty = |slot: &u32| owner(state, service, *slot).is_none();
-    let slots = service.stopped_slots.difference(&service.removed_slots);
-    (slots.copied().filter(is_empty))
+    let slots = &state.held_slots(&service.id, &Hold::Stopped)
+        - &state.held_slots(&service.id, &Hold::Removed);
+    slots
+        .into_iter()
+        .filter(is_empty)
         .filter(|slot| is_wanted(state, service, *slot))
         .collect()
 }

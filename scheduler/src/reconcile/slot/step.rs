@@ -51,7 +51,7 @@ fn step(draft: &mut Draft<'_>, slot: &Slot, dependents: &mut Dependents) -> Opti
         state.service(&slot.service)?,
         state.slot(&slot.service, slot.number)?,
     );
-    let held = view::held(service, slot);
+    let held = view::held(slot);
     let successor_state = view::successor(state, service, slot, draft.now);
     let action = decide(held, view::owner(state, service, slot), successor_state)?;
     let owner = owner_of(state, slot).cloned();
@@ -192,7 +192,7 @@ fn suspend(
     let reason = match (slot.holds.first(), node) {
         (Some(Hold::Copy(volume)), _) => format!("volume {volume} is being copied"),
         (Some(Hold::Drain), Some(node)) => format!("node {} is drained", node.name()),
-        (Some(Hold::Drain | Hold::Successor) | None, _) => return,
+        _ => return,
     };
     draft.retire(owner, DesiredState::Shutdown, None);
     run_again(draft, owner, WaitsFor::UnfailedDependencies, &reason);
@@ -214,18 +214,15 @@ fn resume(draft: &mut Draft<'_>, service: &Service, slot: &Slot, owner: Option<&
     }
 }
 
-/// Drops the row of a slot that has no container and that its service does not need. A user's stop replaces all
-/// other holds: nothing runs again when they end.
+/// Drops the row of a slot that has no container and that its service does not need. A global service needs the slot
+/// again when its node returns, so the row of a stopped one stays.
 fn forget_if_empty(draft: &mut Draft<'_>, service: &Service, number: u32) {
     let state = draft.state();
-    let Some(row) = state.slot(&service.id, number) else {
-        return;
-    };
-    let is_empty = owner_of(state, row).is_none() && row.successor.is_none();
-    if is_empty && !is_wanted(state, service, number) {
+    let row = state.slot(&service.id, number);
+    let is_empty = row.is_some_and(|row| owner_of(state, row).is_none() && row.successor.is_none());
+    let stays_stopped = service.is_on_each_node() && state.is_stopped(&service.id, number);
+    if is_empty && !stays_stopped && !is_wanted(state, service, number) {
         draft.push(Change::RemoveSlot(service.id.clone(), number));
-    } else if service.stopped_slots.contains(&number) {
-        change_row(draft, &service.id, number, |row| row.holds.clear());
     }
 }
 

@@ -14,12 +14,10 @@ use crate::reconcile::place::Displaced;
 use crate::reconcile::{restart, rollout};
 use crate::state::{State, is_on_node};
 
-pub(super) fn held(service: &Service, slot: &Slot) -> Held {
-    if service.stopped_slots.contains(&slot.number) {
-        return Held::ByUser;
-    }
+pub(super) fn held(slot: &Slot) -> Held {
     match slot.holds.first() {
         None => Held::No,
+        Some(Hold::Stopped | Hold::Removed | Hold::Killed) => Held::ByUser,
         Some(Hold::Successor) => Held::ForSuccessor,
         Some(Hold::Drain | Hold::Copy(_)) => Held::ForMaintenance,
     }
@@ -89,7 +87,7 @@ pub(super) fn successor(
 
 fn is_unwanted(state: &State, service: &Service, slot: &Slot, new: &Task, cause: Cause) -> bool {
     let owner = owner_of(state, slot);
-    let is_stopped = service.stopped_slots.contains(&slot.number)
+    let is_stopped = held(slot) == Held::ByUser
         && (cause != Cause::Create || new.desired == DesiredState::Running);
     let is_outdated = match cause {
         Cause::Update | Cause::Create => {

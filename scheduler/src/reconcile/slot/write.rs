@@ -74,7 +74,7 @@ pub(crate) fn request_successor(draft: &mut Draft<'_>, service: &Service, new: T
     draft.set_task(new);
 }
 
-/// Gives a stopped slot a new container that is not started.
+/// Stops a slot, and gives it a new container that is not started.
 pub(crate) fn create(draft: &mut Draft<'_>, service: &Service, slot: u32, version: u64) {
     let state = draft.state();
     let owner = owner(state, service, slot).cloned();
@@ -92,6 +92,9 @@ pub(crate) fn create(draft: &mut Draft<'_>, service: &Service, slot: u32, versio
             node.flatten().flatten().as_ref(),
         )
     };
+    change_row(draft, &service.id, slot, |row| {
+        row.holds = [Hold::Stopped].into()
+    });
     request_successor(draft, service, new, Cause::Create);
 }
 
@@ -110,7 +113,7 @@ pub(crate) fn has_something_to_keep(state: &State, service: &Service, slot: u32)
 /// Removes the successor of a slot, if it has one.
 pub(crate) fn discard_successor(draft: &mut Draft<'_>, service: &Service, slot: u32) {
     if let Some(task) = successor(draft.state(), service, slot).cloned() {
-        if service.stopped_slots.contains(&slot) {
+        if draft.state().is_stopped(&service.id, slot) {
             let request = keeping_log(draft.state(), &task, &service.stop);
             remove(draft, &task, &request);
         } else {
@@ -142,6 +145,7 @@ pub(crate) fn recreate(draft: &mut Draft<'_>, old: &Task, new: Task) {
 
 /// Makes a standalone container the owner of a slot of another service, or of its own service.
 pub(crate) fn transfer(draft: &mut Draft<'_>, container: &Service, service: &Service, slot: u32) {
+    let is_stopped = draft.state().has_stopped_slots(&container.id);
     let runs = draft.state().service_tasks(&container.id);
     let runs = runs.filter(|run| run.service != service.id || run.slot != slot);
     let runs: Vec<Arc<Task>> = runs.cloned().collect();
@@ -159,6 +163,7 @@ pub(crate) fn transfer(draft: &mut Draft<'_>, container: &Service, service: &Ser
         };
         fill(draft, moved);
     }
+    stop(draft, &service.id, is_stopped.then_some(slot), &[]);
 }
 
 /// Gives a slot a new owner of the same version, because this one is lost with its node. A successor takes
@@ -176,7 +181,7 @@ pub(crate) fn replace_lost(draft: &mut Draft<'_>, lost: &Task) {
     if !is_owner(state, lost)
         || row.holds.contains(&Hold::Successor)
         || row.successor.is_some() && !data::held_by(state, lost).is_empty()
-        || service.stopped_slots.contains(&lost.slot)
+        || state.is_stopped(&service.id, lost.slot)
         || !is_wanted(state, &service, lost.slot)
         || is_outdated_work(state, &service, lost)
     {
@@ -196,6 +201,9 @@ pub(crate) fn replace_lost(draft: &mut Draft<'_>, lost: &Task) {
 /// been started is removed instead.
 pub(crate) fn hold(draft: &mut Draft<'_>, task: &Task, hold: Hold) {
     let state = draft.state();
+    if state.is_stopped(&task.service, task.slot) {
+        return;
+    }
     if is_owner(state, task) {
         change_row(draft, &task.service, task.slot, |row| {
             row.holds.insert(hold);
@@ -206,6 +214,51 @@ pub(crate) fn hold(draft: &mut Draft<'_>, task: &Task, hold: Hold) {
         && task.desired == DesiredState::Running
     {
         discard_successor(draft, &service, task.slot);
+    }
+}
+
+/// Stops slots at a user's request. `details` accompany [`Hold::Stopped`], which replaces all holds for maintenance:
+/// nothing runs again when that ends.
+pub(crate) fn stop(
+    draft: &mut Draft<'_>,
+    service: &ServiceId,
+    slots: impl IntoIterator<Item = u32>,
+    details: &[Hold],
+) {
+    for number in slots {
+        change_row(draft, service, number, |row| {
+            row.holds.retain(Hold::is_by_user);
+            row.holds.insert(Hold::Stopped);
+            row.holds.extend(details.iter().cloned());
+        });
+    }
+}
+
+/// Ends a user's stop of these slots. An exited container still needs [another run](run_again).
+pub(crate) fn resume(
+    draft: &mut Draft<'_>,
+    service: &ServiceId,
+    slots: impl IntoIterator<Item = u32>,
+) {
+    for number in slots {
+        if draft.state().is_stopped(service, number) {
+            change_row(draft, service, number, |row| row.holds.clear());
+        }
+    }
+}
+
+/// [Resumes](resume) all slots of a service.
+pub(crate) fn resume_all(draft: &mut Draft<'_>, service: &ServiceId) {
+    let stopped = draft.state().held_slots(service, &Hold::Stopped);
+    resume(draft, service, stopped);
+}
+
+/// Removes a hold from all slots of a service.
+pub(crate) fn clear_hold(draft: &mut Draft<'_>, service: &ServiceId, hold: &Hold) {
+    for number in draft.state().held_slots(service, hold) {
+        change_row(draft, service, number, |row| {
+            row.holds.remove(hold);
+        });
     }
 }
 

@@ -22,7 +22,7 @@ use crate::control_plane::command::{Command, DeployOptions, Recreate};
 use crate::control_plane::tests::world::{rollback_of, stack};
 use crate::control_plane::{CommandError, history};
 use crate::plan;
-use crate::reconcile::{ReconcileCache, reconcile, slot};
+use crate::reconcile::{ReconcileCache, autoscale, reconcile, slot};
 use crate::state::draft::IdGenerator;
 use crate::state::load::LoadHistory;
 use crate::state::{Change, Draft};
@@ -348,7 +348,10 @@ fn a_request_wakes_a_service_unless_the_user_has_stopped_it() {
     assert_eq!(site.run(2), 0);
 
     site.command(stop()).unwrap();
-    assert_eq!(site.web().wake_timeout(), None);
+    assert_eq!(
+        autoscale::wake_timeout(&site.fleet.state, &site.web()),
+        None
+    );
     site.requests = 100;
     site.run(WINDOW);
     assert_eq!(site.fleet.shown(), "n1: | n2:");
@@ -475,9 +478,10 @@ proptest! {
             }
             for _ in 0..seconds {
                 let (before, from) = (site.web(), site.replicas());
+                let was_stopped = site.fleet.state.has_stopped_slots(&before.id);
                 let to = site.run(1);
                 prop_assert!((min..=4).contains(&to));
-                prop_assert!(to == from || !before.has_stopped_replica());
+                prop_assert!(to == from || !was_stopped);
                 prop_assert!(to >= from || before.rollout.is_finished());
                 prop_assert!(to > 0 || site.requests == 0, "a request waits");
             }

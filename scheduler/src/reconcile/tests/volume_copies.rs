@@ -7,6 +7,7 @@ use std::time::Duration;
 use wharfie_model::copies::CopyKind;
 use wharfie_model::id::{ContainerId, NodeId};
 use wharfie_model::node::Availability;
+use wharfie_model::slot::{Hold, Slot};
 use wharfie_model::task::{Task, TaskState};
 use wharfie_model::task_report::Report;
 
@@ -321,12 +322,9 @@ fn a_borrower_stops_for_a_restore_after_its_source_is_gone() {
     let db = fleet.state.service_named("shop", "db").unwrap();
     let db = fleet.state.slots(&db.id)[&1].container.clone();
     fleet.change(|state| {
-        let mut service = (**state.service_named("shop", "db").unwrap()).clone();
-        service.stopped_slots.insert(1);
-        vec![
-            Change::SetService(Arc::new(service)),
-            Change::ForgetContainer(db),
-        ]
+        let mut row = Slot::new(state.service_named("shop", "db").unwrap().id.clone(), 1);
+        row.holds.insert(Hold::Stopped);
+        vec![Change::SetSlot(Arc::new(row)), Change::ForgetContainer(db)]
     });
     fleet.settle();
     assert_eq!(fleet.serving("db"), "");

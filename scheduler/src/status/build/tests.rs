@@ -2,11 +2,13 @@ use std::sync::Arc;
 
 use wharfie_model::container::{Mount, MountSource};
 use wharfie_model::id::NodeId;
+use wharfie_model::id::ServiceId;
 use wharfie_model::node::Node;
 use wharfie_model::rollout::{Rollout, RolloutReason};
 use wharfie_model::service::{
     Dependency, DependencyCondition, RestartCondition, RestartPolicy, ServiceMode, ServiceSpec,
 };
+use wharfie_model::slot::{Hold, Slot};
 use wharfie_model::task::{Health, StopRequest, TaskStatus, WaitsFor};
 use wharfie_model::time::Timestamp;
 use wharfie_model::volume::{Volume, VolumeSpec};
@@ -51,6 +53,11 @@ fn draw(shorthand: &str) -> State {
         let (line, reason) = line.split_once(" because ").unwrap_or((line, "as drawn"));
         let mut words = line.split_whitespace();
         let name = words.next().unwrap();
+        let stopped = words.clone().find_map(|word| word.strip_prefix("stopped="));
+        let stopped = stopped.map(|number| Slot {
+            holds: [Hold::Stopped].into(),
+            ..Slot::new(ServiceId::new(name), number.parse().unwrap())
+        });
         changes.push(match name.split_once('.') {
             None => Change::SetService(Arc::new(service(name, words))),
             Some((service, slot)) => {
@@ -58,6 +65,7 @@ fn draw(shorthand: &str) -> State {
                 Change::SetTask(Arc::new(task(service, slot, number, reason, words)))
             }
         });
+        changes.extend(stopped.map(Arc::new).map(Change::SetSlot));
     }
     let mut state = State::default();
     state
@@ -104,9 +112,8 @@ fn service<'a>(name: &str, words: impl Iterator<Item = &'a str>) -> Service {
                 };
                 spec.depends_on.insert(on.into(), dependency);
             }
-            Some(("stopped", slot)) => {
-                service.stopped_slots.insert(slot.parse().unwrap());
-            }
+            // See `draw`.
+            Some(("stopped", _)) => {}
             Some(_) => unreachable!("{word}"),
             None => match (word, word.split_at(1)) {
                 ("paused", _) => {

@@ -85,7 +85,7 @@ fn is_start_pending(state: &State, container: &ContainerRef) -> bool {
     let (task, service) = (&container.task, &container.service);
     let mut tasks = state.service_tasks(&service.id);
     !task.status.state.is_terminal()
-        && !service.stopped_slots.contains(&task.slot)
+        && !state.is_stopped(&service.id, task.slot)
         && tasks.all(|other| other.slot != task.slot || other.container == task.container)
 }
 

@@ -34,7 +34,7 @@ fn state(nodes: &str, tasks: &str) -> State {
         });
         let row = json!({
             "id": format!("s{number}"), "stack": null, "spec": *spec, "version": 1,
-            "versions": {"1": *spec}, "stopped_slots": [], "stop": {}, "removal": null,
+            "versions": {"1": *spec}, "stop": {}, "removal": null,
             "anonymous_volumes": "take_over", "virtual_addresses": {},
             "created_at": 0, "updated_at": 0,
         });

@@ -1,13 +1,11 @@
 //! Changes the number of replicas of an [autoscaled](crate::autoscale) service.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::{Service, ServiceMode, ServiceSpec};
 use crate::autoscale::{Autoscale, ScalingCause, ScalingStep};
 use crate::time::Timestamp;
 
-const WAKE_TIMEOUT: Duration = Duration::from_secs(2 * 60);
 const KEPT_STEPS: usize = 10;
 
 impl ServiceSpec {
@@ -43,20 +41,6 @@ impl Service {
         self.removal.is_none() && matches!(self.spec.autoscaled(), Some((_, 0)))
     }
 
-    /// Returns how long a request waits for a container, if the service may be asleep or waking up.
-    pub fn wake_timeout(&self) -> Option<Duration> {
-        let (settings, _) = self.spec.autoscaled()?;
-        (settings.min == 0 && !self.has_stopped_replica())
-            .then(|| settings.wake_timeout.unwrap_or(WAKE_TIMEOUT))
-    }
-
-    /// Returns whether a user has stopped a replica of an autoscaled service, which suspends the
-    /// autoscaler.
-    pub fn has_stopped_replica(&self) -> bool {
-        let first = self.stopped_slots.first();
-        (self.spec.autoscaled().zip(first)).is_some_and(|((_, replicas), slot)| *slot <= replicas)
-    }
-
     /// Changes the number of replicas of an autoscaled service, and records the step.
     pub fn rescale(&mut self, to: u32, cause: ScalingCause, reason: String, at: Timestamp) {
         let Some((_, from)) = self.spec.autoscaled() else {
@@ -66,9 +50,6 @@ impl Service {
             Arc::make_mut(&mut self.spec).mode = ServiceMode::Replicated { replicas: to };
             self.versions.insert(self.version, self.spec.clone());
             self.keep_scale();
-            self.stopped_slots.retain(|slot| *slot <= from);
-            self.removed_slots.retain(|slot| *slot <= from);
-            self.killed_slots.retain(|slot| *slot <= from);
             self.mark_updated(at);
         }
         self.record_scaling(ScalingStep {

@@ -213,7 +213,8 @@ impl Run {
 
     pub(super) fn is_up(&self, name: &str) -> bool {
         let service = self.fleet.state.service_named("shop", name);
-        service.is_some_and(|service| service.stopped_slots.is_empty()) && self.serves_all(name)
+        service.is_some_and(|service| !self.fleet.state.has_stopped_slots(&service.id))
+            && self.serves_all(name)
     }
 
     fn serves_all(&self, name: &str) -> bool {

@@ -75,7 +75,7 @@ impl Run {
             self.fleet.fates.insert(image, Fate::Completes);
         }
         let state = &self.fleet.state;
-        if (state.services.values()).any(|service| !service.stopped_slots.is_empty()) {
+        if (state.services.values()).any(|service| state.has_stopped_slots(&service.id)) {
             self.wait(60);
             self.act(Action::Start);
         }

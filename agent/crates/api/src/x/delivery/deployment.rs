@@ -144,7 +144,7 @@ fn has_changed(before: &State, now: &State, stack: &str, service: &str) -> bool 
             service.id.clone(),
             service.version,
             service.spec.mode,
-            service.stopped_slots.clone(),
+            state.held_slots(&service.id, &wharfie_model::slot::Hold::Stopped),
         ))
     };
     intent(before) != intent(now)

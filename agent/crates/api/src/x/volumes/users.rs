@@ -163,7 +163,7 @@ impl VolumeUsers {
 fn stays_stopped(state: &State, container: &ContainerId) -> bool {
     state.container(container).is_some_and(|task| {
         let service = state.service_of(task);
-        service.is_none_or(|service| service.stopped_slots.contains(&task.slot))
+        service.is_none_or(|service| state.is_stopped(&service.id, task.slot))
     })
 }
 
