@@ -75,7 +75,7 @@ use crate::raft::{
     Entry, EntryKind, Event, Keep, Message, PersistedState, Raft, RaftError, SnapshotDelivery,
     SnapshotMeta, Write, codec,
 };
-use crate::reconcile::{self, ReconcileCache, reconcile};
+use crate::reconcile::{self, reconcile};
 use crate::scope::sharing;
 use crate::state::draft::IdGenerator;
 use crate::state::load::LoadHistory;
@@ -215,7 +215,6 @@ pub struct ControlPlane {
     last_led_term: u64,
     clock: Clock,
     wake_at: Option<Timestamp>,
-    reconcile_cache: ReconcileCache,
     publisher: AssignmentPublisher,
     balancers: Balancers,
     load: Arc<LoadHistory>,
@@ -301,7 +300,6 @@ impl ControlPlane {
             last_led_term: 0,
             clock: Clock::default(),
             wake_at: None,
-            reconcile_cache: ReconcileCache::default(),
             publisher: AssignmentPublisher::default(),
             balancers: Balancers::default(),
             load: Arc::default(),
@@ -569,7 +567,7 @@ impl ControlPlane {
             }
         }
         self.commands.extend(waiting);
-        self.wake_at = reconcile(&mut draft, &mut self.reconcile_cache);
+        self.wake_at = reconcile(&mut draft);
         let (changes, mut outcome) = draft.into_parts();
         let (answers, unchanged) = if changes.is_empty() {
             (Vec::new(), answers)
@@ -780,7 +778,6 @@ impl ControlPlane {
         self.balancers = Balancers::default();
         self.load = Arc::default();
         self.status_changes.clear();
-        self.reconcile_cache = ReconcileCache::default();
         self.wake_at = None;
     }
 

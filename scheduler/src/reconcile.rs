@@ -12,7 +12,6 @@
 
 pub mod allocate;
 pub(crate) mod autoscale;
-pub mod cache;
 pub(crate) mod canary;
 pub mod data;
 pub mod disruption;
@@ -52,30 +51,28 @@ use wharfie_model::task::{DesiredState, Task, TaskState, TaskStatus};
 use wharfie_model::task_report::{OfflineRestart, Report, is_newer_status};
 use wharfie_model::time::Timestamp;
 
-pub use self::cache::ReconcileCache;
 use crate::state::{Change, Draft};
 
 /// Maximum number of rounds. A change may need several in a row: replace, stop, remove, place.
 const ROUNDS: usize = 8;
 
 /// Runs the passes until they make no more changes. Returns the time of the next decision, unless
-/// something else happens first. The cache comes from the previous decision.
-pub fn reconcile(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Option<Timestamp> {
+/// something else happens first.
+pub fn reconcile(draft: &mut Draft<'_>) -> Option<Timestamp> {
     let mut wake_at = None;
     for _ in 0..ROUNDS {
         let before = draft.len();
-        wake_at = round(draft, cache);
+        wake_at = round(draft);
         if draft.len() == before {
             #[cfg(debug_assertions)]
             assert_rest(draft, wake_at);
             break;
         }
     }
-    cache.tidy(draft.state());
     wake_at
 }
 
-fn round(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Option<Timestamp> {
+fn round(draft: &mut Draft<'_>) -> Option<Timestamp> {
     ca_rotation::pass(draft);
     nodes::pass(draft);
     let next_move = rebalance::pass(draft);
@@ -85,7 +82,7 @@ fn round(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Option<Timestamp>
     services::pass(draft);
     reschedule::pass(draft);
     let next_verdict = canary::pass(draft);
-    let next_step = rollout::pass(draft, cache);
+    let next_step = rollout::pass(draft);
     let next_restart = rolling_restart::pass(draft);
     restart::pass(draft);
     stop::pass(draft);
@@ -93,7 +90,7 @@ fn round(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Option<Timestamp>
     let open = gate::pass(draft);
     let open = allocate::pass(draft, open);
     place::pass(draft, open);
-    let next_evaluation = rollout::evaluate(draft, cache);
+    let next_evaluation = rollout::evaluate(draft);
     data::bind_backups::pass(draft);
     fencing::pass(draft);
     reap::pass(draft);
@@ -113,12 +110,12 @@ fn round(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Option<Timestamp>
     .min()
 }
 
-/// Checks that services which were skipped as settled or cached need no change.
+/// Checks that services which were skipped as settled need no change.
 #[cfg(debug_assertions)]
 fn assert_rest(draft: &mut Draft<'_>, wake_at: Option<Timestamp>) {
     let (mark, before) = (draft.mark(), draft.len());
     draft.mark_all_unsettled();
-    let again_at = round(draft, &mut ReconcileCache::default());
+    let again_at = round(draft);
     assert_eq!(draft.len(), before, "not at rest: {draft:?}");
     // A timer that is too early costs one decision without changes.
     let in_time = again_at.is_none_or(|again_at| wake_at.is_some_and(|at| at <= again_at));

@@ -13,7 +13,7 @@ use wharfie_model::node::NodeStatus;
 use wharfie_model::service::{DependencyCondition, Service};
 use wharfie_model::task::{DesiredState, Health, HealthStatus, Task, TaskState, TaskStatus};
 
-use crate::reconcile::{ReconcileCache, rebalance, reconcile, slot};
+use crate::reconcile::{rebalance, reconcile, slot};
 use crate::state::draft::Draft;
 use crate::state::{Change, State, is_on_node};
 
@@ -23,7 +23,6 @@ const MAX_STEPS: usize = 20_000;
 const MAX_IDLE_STEPS: usize = 100;
 
 pub(super) fn settle(draft: &mut Draft<'_>) {
-    let mut cache = ReconcileCache::default();
     stop_schedules(draft);
     rebalance::suspend(draft);
     let completing = completing(draft.state());
@@ -38,7 +37,7 @@ pub(super) fn settle(draft: &mut Draft<'_>) {
     let mut idle = 0;
     for _ in 0..MAX_STEPS {
         let before = draft.len();
-        let wake_at = reconcile(draft, &mut cache);
+        let wake_at = reconcile(draft);
         for change in steps(draft, &completing, &mut active) {
             draft.push(change);
         }

@@ -42,7 +42,6 @@ use super::colocation::Ties;
 use super::data::{self, Requirement};
 use super::{fencing, nodes, own_volumes, restart, slot, volume_copies};
 use crate::assignment::spec_of;
-use crate::reconcile::cache::ReconcileCache;
 use crate::state::resource_usage::{Claim, holds_resources};
 use crate::state::{Draft, State};
 
@@ -549,17 +548,13 @@ pub(super) struct Displaced<'a> {
 }
 
 /// Returns the services that may have displaced containers even though they are settled.
-pub(super) fn maybe_displaced<'a>(
-    state: &'a State,
-    cache: &ReconcileCache,
-) -> BTreeSet<&'a ServiceId> {
-    let constrained = state.constrained_services();
-    let unchecked = constrained.filter(|service| !cache.suits(state, service));
+pub(super) fn maybe_displaced(state: &State) -> BTreeSet<&ServiceId> {
     let on_unavailable = state
         .unavailable_nodes()
         .flat_map(|node| state.node_tasks(node))
         .map(|task| &task.service);
-    unchecked
+    state
+        .constrained_services()
         .chain(data::host_paths::readers(state))
         .map(|service| &service.id)
         .chain(on_unavailable)

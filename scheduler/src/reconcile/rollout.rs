@@ -41,44 +41,33 @@ use super::gate::{self, Gate};
 use super::place::{self, AvoidedNodes, Displaced, IneligibleReason};
 use super::{data, disruption, nodes, owners, slot};
 use crate::control_plane::steps;
-use crate::reconcile::cache::ReconcileCache;
 use crate::state::{Change, Draft, State, is_on_node};
 
 /// Advances every service with an update in progress. Returns the time of the next step, if a step
 /// is waiting on a timer.
-pub(super) fn pass(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Option<Timestamp> {
-    let services = updating(draft.state(), cache, draft.now);
+pub(super) fn pass(draft: &mut Draft<'_>) -> Option<Timestamp> {
+    let services = updating(draft.state());
     services
         .iter()
         .filter_map(|service| step(draft, service))
         .min()
 }
 
-/// Returns the services with an update in progress. Caches the others, to skip them next time.
-fn updating(state: &State, cache: &mut ReconcileCache, now: Timestamp) -> Vec<Arc<Service>> {
-    cache.invalidate_if_changed(state, now);
-    let mut ids = place::maybe_displaced(state, cache);
+/// Returns the services with an update in progress.
+fn updating(state: &State) -> Vec<Arc<Service>> {
+    let mut ids = place::maybe_displaced(state);
     ids.extend(state.unsettled_services().map(|service| &service.id));
-    let services = ids
-        .into_iter()
+    ids.into_iter()
         .filter_map(|id| state.services.get(id))
-        .filter(|service| service.removal.is_none());
-    let mut updating = Vec::new();
-    for service in services {
-        if is_updating(state, service) {
-            updating.push(service.clone());
-        } else if !service.spec.placement.constraints.is_empty() {
-            cache.set_suited(state, service);
-        }
-    }
-    updating
+        .filter(|service| service.removal.is_none() && is_updating(state, service))
+        .cloned()
+        .collect()
 }
 
 /// Stores the outcome of finished updates. This pass runs after every pass that may still help a
 /// container, so a task that has no node now cannot get one. Returns the time at which an outcome
 /// may change on its own.
-pub(super) fn evaluate(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Option<Timestamp> {
-    cache.invalidate_if_changed(draft.state(), draft.now);
+pub(super) fn evaluate(draft: &mut Draft<'_>) -> Option<Timestamp> {
     let services: Vec<Arc<Service>> = draft
         .state()
         .unfinished_services()
@@ -97,53 +86,42 @@ pub(super) fn evaluate(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Opt
             pause(draft, &service, RolloutReason::Failure(reason));
             continue;
         }
-        let state = draft.state();
-        let again_at = match cache.pending_until(state, &service, draft.now) {
-            Some(until) => Some(until),
-            None => {
-                let slots = slots::of(state, &service, RolloutMode::Active);
-                match outcome::of(state, &service, &slots, draft.now) {
-                    RolloutOutcome::Pending { again_at } => {
-                        // Without a timer, a deadline in the past may have been the reason to wait.
-                        if let Some(until) = again_at.filter(|_| state.is_settled(&service.id)) {
-                            cache.set_pending(state, &service, until);
-                        }
-                        again_at
-                    }
-                    outcome @ (RolloutOutcome::Succeeded { .. }
-                    | RolloutOutcome::Failed { .. }
-                    | RolloutOutcome::CanariesServe
-                    | RolloutOutcome::Promoted) => {
-                        if let Some(mut changed) =
-                            outcome::write(state, &service, outcome, draft.phase_start())
-                        {
-                            if changed.rollout.is_finished() {
-                                changed.rollout.skipped_slots = skipped_slots(state, &service);
-                                if !slots.is_empty() {
-                                    changed.rollout.deployed_version = Some(changed.version);
-                                }
-                            }
-                            let goes_back = changed.version != service.version;
-                            let has_failed = goes_back || changed.rollout.is_paused();
-                            store(draft, changed);
-                            if has_failed {
-                                sidecars::roll_back(draft, &service);
-                            }
-                            if goes_back
-                                && let Some(back) = draft.state().service(&service.id).cloned()
-                            {
-                                exited::hold(draft, &back);
-                                steps::roll_back(draft, &back);
-                            }
-                        }
-                        None
-                    }
-                }
+        let slots = slots::of(draft.state(), &service, RolloutMode::Active);
+        match outcome::of(draft.state(), &service, &slots, draft.now) {
+            RolloutOutcome::Pending { again_at } => {
+                wake = [wake, again_at].into_iter().flatten().min()
             }
-        };
-        wake = [wake, again_at].into_iter().flatten().min();
+            outcome => conclude(draft, &service, outcome, !slots.is_empty()),
+        }
     }
     wake
+}
+
+/// Stores the outcome of a rollout, and begins its rollback if that is the outcome.
+fn conclude(
+    draft: &mut Draft<'_>,
+    service: &Service,
+    outcome: RolloutOutcome,
+    has_containers: bool,
+) {
+    let state = draft.state();
+    let Some(mut changed) = outcome::write(state, service, outcome, draft.phase_start()) else {
+        return;
+    };
+    if changed.rollout.is_finished() {
+        changed.rollout.skipped_slots = skipped_slots(state, service);
+        changed.rollout.deployed_version = has_containers.then_some(changed.version);
+    }
+    let goes_back = changed.version != service.version;
+    let has_failed = goes_back || changed.rollout.is_paused();
+    store(draft, changed);
+    if has_failed {
+        sidecars::roll_back(draft, service);
+    }
+    if goes_back && let Some(back) = draft.state().service(&service.id).cloned() {
+        exited::hold(draft, &back);
+        steps::roll_back(draft, &back);
+    }
 }
 
 /// Returns the slots that a finished rollout has to [catch up](catch_up) on: those whose node is down, and

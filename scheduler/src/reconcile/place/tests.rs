@@ -6,7 +6,7 @@ use super::*;
 use crate::control_plane::command::DeployOptions;
 use crate::control_plane::tests::world::{World, stack};
 use crate::control_plane::{Command, execute};
-use crate::reconcile::{ReconcileCache, reconcile};
+use crate::reconcile::reconcile;
 use crate::state::draft::IdGenerator;
 
 fn join(world: &mut World, name: &str) {
@@ -205,7 +205,7 @@ fn check_suspecting(suspects: &[&str], shorthand: &str, expected: &str) {
         options: DeployOptions::default(),
     };
     execute(&mut draft, command).unwrap();
-    reconcile(&mut draft, &mut ReconcileCache::default());
+    reconcile(&mut draft);
     let tasks = draft.state().tasks.values();
     let shown = tasks.map(|task| match task.status.state {
         TaskState::Assigned => format!("{} on {}", task.name, task.node.as_ref().unwrap()),

@@ -22,7 +22,7 @@ use crate::control_plane::command::{Command, DeployOptions, Recreate};
 use crate::control_plane::tests::world::{rollback_of, stack};
 use crate::control_plane::{CommandError, history};
 use crate::plan;
-use crate::reconcile::{ReconcileCache, autoscale, reconcile, slot};
+use crate::reconcile::{autoscale, reconcile, slot};
 use crate::state::draft::IdGenerator;
 use crate::state::load::LoadHistory;
 use crate::state::{Change, Draft};
@@ -142,7 +142,7 @@ impl Site {
             }
             let draft = Draft::new(&self.fleet.state, &mut self.ids, self.fleet.now);
             let mut draft = draft.with_load(self.history.clone());
-            reconcile(&mut draft, &mut ReconcileCache::default());
+            reconcile(&mut draft);
             let changes = draft.into_changes();
             self.fleet.change(|_| changes);
             self.fleet.settle();

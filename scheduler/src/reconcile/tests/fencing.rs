@@ -14,7 +14,7 @@ use super::fleet::{Fate, Fleet};
 use crate::control_plane::command::{Command, Dependents, DeployOptions, Force, Orphans, Volumes};
 use crate::control_plane::execute;
 use crate::control_plane::tests::world::{rollback_of, stack};
-use crate::reconcile::{ReconcileCache, reconcile, slot};
+use crate::reconcile::{reconcile, slot};
 use crate::state::Draft;
 use crate::state::draft::IdGenerator;
 
@@ -229,7 +229,7 @@ fn the_last_of_several_replicas_is_protected_like_any_single_writer() {
         let mut ids = IdGenerator::new([1; 32]);
         let mut draft = Draft::new(&fleet.state, &mut ids, fleet.now);
         execute(&mut draft, deployment("db v1 x1 volume data", policy)).unwrap();
-        reconcile(&mut draft, &mut ReconcileCache::default());
+        reconcile(&mut draft);
         let kept = draft
             .state()
             .tasks

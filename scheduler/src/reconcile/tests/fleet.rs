@@ -19,7 +19,7 @@ use crate::assignment::AssignmentInputs;
 use crate::control_plane::command::{Command, DeployOptions, Recreate};
 use crate::control_plane::tests::world::stack;
 use crate::control_plane::{CommandError, execute};
-use crate::reconcile::{ReconcileCache, observe, reconcile, restart, slot};
+use crate::reconcile::{observe, reconcile, restart, slot};
 use crate::state::draft::IdGenerator;
 use crate::state::load::LoadHistory;
 use crate::state::{Batch, Change, Draft, State, is_on_node};
@@ -66,7 +66,6 @@ pub(super) struct Fleet {
     pub(super) stop_time: Duration,
     /// The time at which each stopping container will have stopped.
     pub(super) stopping: BTreeMap<TaskId, Timestamp>,
-    cache: ReconcileCache,
     ids: IdGenerator,
     /// Nodes that cannot prepare any container, with their error.
     pub(super) rejecting: BTreeMap<&'static str, &'static str>,
@@ -90,7 +89,6 @@ impl Fleet {
             now: Timestamp::from_nanos(1_000_000_000_000),
             stop_time: Duration::ZERO,
             stopping: BTreeMap::new(),
-            cache: ReconcileCache::default(),
             ids: IdGenerator::new([7; 32]),
             rejecting: BTreeMap::new(),
             failing: BTreeSet::new(),
@@ -222,7 +220,7 @@ impl Fleet {
         }
         let mut draft =
             Draft::new(&self.state, &mut self.ids, self.now).with_load(self.load.clone());
-        self.wake_at = reconcile(&mut draft, &mut self.cache);
+        self.wake_at = reconcile(&mut draft);
         let changes = draft.into_changes();
         let decided = !changes.is_empty();
         self.change(|_| changes);
