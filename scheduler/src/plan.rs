@@ -379,25 +379,6 @@ pub fn stops_containers_at_once(state: &State, stack: &str, command: Command) ->
     })
 }
 
-/// Returns the deployed services that get a new version. A deployment that is rejected replaces none.
-pub fn replaced_services(state: &State, stack: Stack, options: DeployOptions) -> BTreeSet<String> {
-    let mut ids = IdGenerator::new(SEED);
-    let mut draft = Draft::new(state, &mut ids, state.at);
-    let name = stack.name.clone();
-    if execute(&mut draft, Command::Deploy { stack, options }).is_err() {
-        return BTreeSet::new();
-    }
-    let after = draft.state();
-    (state.stack_services(&name))
-        .filter(|old| {
-            after
-                .service(&old.id)
-                .is_some_and(|new| new.version != old.version)
-        })
-        .map(|old| old.spec.name.clone())
-        .collect()
-}
-
 /// Returns a warning if a new version cannot stop the serving containers yet.
 fn budget_warning(before: &State, service: &Service) -> Option<String> {
     let old = before.service(&service.id)?;

@@ -120,11 +120,6 @@ pub enum Command {
         /// As in [`DeployOptions::by`].
         by: String,
     },
-    /// Gives the sleeping ones of these services a container, before they are updated.
-    WakeServices {
-        stack: String,
-        services: Vec<String>,
-    },
     /// `rollout pause`: replaces no more containers until a deployment or [`Self::ResumeRollout`].
     PauseRollout {
         stack: String,

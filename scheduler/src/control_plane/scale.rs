@@ -17,21 +17,6 @@ use super::services::{self, RerunScope};
 use crate::reconcile::slot;
 use crate::state::{Change, Draft};
 
-/// Wakes the named services that are asleep.
-pub(super) fn wake(
-    draft: &mut Draft<'_>,
-    stack: &str,
-    names: &[String],
-) -> Result<Reply, CommandError> {
-    let now = draft.now;
-    for service in services::find(draft.state(), stack, names)? {
-        services::update(draft, &service, |it| {
-            it.wake("an update needs a running container", now)
-        });
-    }
-    Ok(Reply::Done)
-}
-
 /// Scales services. Stopped containers start again, as with a deployment.
 pub(super) fn scale(
     draft: &mut Draft<'_>,

@@ -27,8 +27,8 @@ pub(crate) use self::roles::{
 };
 pub use self::roles::{is_owner, is_unprepared_successor, joined, last, named, owner, successor};
 pub(crate) use self::runs::{
-    has_container_run, has_ended_or_is_stopping, is_latest_run, is_refused, takes_requests,
-    was_prepared,
+    has_container_run, has_ended_or_is_stopping, is_latest_run, is_refused, is_unreported,
+    takes_requests, was_prepared,
 };
 pub use self::runs::{has_run, holds_addresses, is_held_back, is_live, is_serving};
 pub(super) use self::step::{pass, start, tidy};

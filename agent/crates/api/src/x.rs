@@ -40,7 +40,6 @@ mod stack_actions;
 pub(crate) mod ui_tokens;
 mod unclean_stops;
 pub(crate) mod volumes;
-mod wake;
 mod watch;
 
 use std::collections::BTreeMap;

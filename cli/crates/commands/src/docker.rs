@@ -147,7 +147,7 @@ fn not_running(
                 "`wharfie why {service}` explains why; `wharfie up -d {service}` starts it."
             )),
         (None, _) => CliError::new(format!("service \"{service}\" is not running"))
-            .hint(format!("Start it with `wharfie up -d {service}`.")),
+            .hint(format!("Start it with `wharfie up -d {service}`, or with `wharfie start {service}` if it is asleep.")),
         (Some(number), _) => CliError::new(format!(
             "service \"{service}\" is not running container #{number}"
         )),

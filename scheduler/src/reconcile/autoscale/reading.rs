@@ -168,7 +168,10 @@ pub(super) fn has_waiting_request(
     now: Timestamp,
 ) -> bool {
     let mut latest: BTreeMap<&NodeId, u32> = BTreeMap::new();
-    for (node, sample) in history.since(&service.id, before(now, MAX_SILENCE)) {
+    // An earlier report may show a request that has been answered since.
+    let is_outdated = |at| service.updated_at <= now && at <= service.updated_at;
+    let samples = history.since(&service.id, before(now, MAX_SILENCE));
+    for (node, sample) in samples.filter(|(_, sample)| !is_outdated(sample.at)) {
         if let Some(in_flight) = sample.load.in_flight {
             latest.entry(node).or_insert(in_flight.waiting);
         }

@@ -9,7 +9,6 @@
 //! and the scheduler whether there is room for both.
 
 use wharfie_model::service::{Service, ServiceSpec, UpdateOrder};
-use wharfie_model::task::TaskState;
 use wharfie_model::update_order::StopFirstReason;
 
 use super::slots::{Slot, failure};
@@ -76,16 +75,14 @@ pub(crate) fn reason_to_stop_before_move(state: &State, service: &Service) -> Op
         .or_else(|| is_chosen.then(|| "its `update_config` has the order `stop-first`".to_owned()))
 }
 
-/// Returns whether the owner should run until its successor has proven itself. One that has failed in a version that
-/// was never deployed is of no use. Of one that its node has not reported yet, it is not known whether it has data.
+/// Returns whether the owner should run until its successor has proven itself. One of a version that was never deployed
+/// is of no use if it has failed, or if its node has not even prepared it.
 fn is_worth_keeping(state: &State, service: &Service, slot: &Slot) -> bool {
     slot.owner.as_ref().is_some_and(|owner| {
-        let was_deployed =
-            owner.version == slot.version || Some(owner.version) == service.rollout.previous;
-        let is_unknown = slot::is_live(owner)
-            && owner.status.state < TaskState::Ready
-            && !slot::has_container_run(state, owner);
-        !is_unknown && (was_deployed || slot::is_serving(owner) || failure(state, owner).is_none())
+        owner.version == slot.version
+            || Some(owner.version) == service.rollout.previous
+            || slot::is_serving(owner)
+            || !slot::is_unreported(state, owner) && failure(state, owner).is_none()
     })
 }
 

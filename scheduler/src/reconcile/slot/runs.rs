@@ -85,3 +85,9 @@ pub(crate) fn was_prepared(state: &State, task: &Task) -> bool {
 pub(crate) fn is_refused(task: &Task) -> bool {
     task.status.state == TaskState::Pending && task.status.is_unschedulable()
 }
+
+/// Returns whether a node has a new container that it has not reported yet. The container may be running, and may
+/// have anonymous volumes.
+pub(crate) fn is_unreported(state: &State, task: &Task) -> bool {
+    is_live(task) && task.status.state < TaskState::Ready && !has_container_run(state, task)
+}

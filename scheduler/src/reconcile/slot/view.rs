@@ -9,7 +9,7 @@ use super::decide::{Held, OwnerState, SuccessorState};
 use super::identity::lacks_data;
 use super::layout::is_one_shot;
 use super::roles::{owner_of, successor_of};
-use super::runs::{is_live, is_refused, takes_requests};
+use super::runs::{is_live, is_refused, is_unreported, takes_requests};
 use crate::reconcile::place::Displaced;
 use crate::reconcile::{restart, rollout};
 use crate::state::{State, is_on_node};
@@ -67,7 +67,8 @@ pub(super) fn successor(
     if is_unwanted(state, service, slot, new, cause) {
         return SuccessorState::Unwanted;
     }
-    if rollout::may_take_over(state, service, new, now) {
+    let is_known = owner_of(state, slot).is_none_or(|owner| !is_unreported(state, owner));
+    if is_known && rollout::may_take_over(state, service, new, now) {
         return SuccessorState::Proven;
     }
     match (new.status.state, new.desired) {

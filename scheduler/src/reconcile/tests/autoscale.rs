@@ -18,7 +18,7 @@ use wharfie_model::time::Timestamp;
 
 use super::fleet::{Fate, Fleet};
 use crate::assignment::AssignmentInputs;
-use crate::control_plane::command::{Command, DeployOptions, Recreate};
+use crate::control_plane::command::{Command, DeployOptions, Recreate, RunningContainers, Volumes};
 use crate::control_plane::tests::world::{rollback_of, stack};
 use crate::control_plane::{CommandError, history};
 use crate::plan;
@@ -357,6 +357,46 @@ fn a_request_wakes_a_service_unless_the_user_has_stopped_it() {
     assert_eq!(site.fleet.shown(), "n1: | n2:");
     site.command(start()).unwrap();
     assert_eq!(site.fleet.serving("web"), "1:v1");
+}
+
+#[test]
+fn waking_does_not_wait_for_a_migration_again() {
+    let file = |image: &str| format!("migrate {image}\nweb v1 needs migrate:completed");
+    let remove: fn(&mut Site) = |site| {
+        let command = Command::RemoveStopped {
+            stack: "shop".into(),
+            services: Vec::new(),
+            running: RunningContainers::Skip,
+            volumes: Volumes::Keep,
+        };
+        site.command(command).unwrap();
+    };
+    let fail: fn(&mut Site) = |site| site.up("migrate broken\nweb v1 needs migrate:completed");
+    for event in [remove, fail] {
+        let mut site = Site::new("n1", by_requests(0, 4), &file("m1"));
+        site.fleet.fates.insert("m1".into(), Fate::Completes);
+        site.fleet.fates.insert("broken".into(), Fate::Crashes);
+        assert_eq!(site.run(2 * WINDOW), 0);
+        event(&mut site);
+        site.requests = 1;
+        site.run(2);
+        assert_eq!(
+            site.fleet.serving("web"),
+            "1:v1",
+            "{}",
+            site.fleet.details()
+        );
+    }
+}
+
+#[test]
+fn a_request_that_was_reported_before_a_scale_to_zero_does_not_wake_the_service() {
+    let mut site = Site::asleep("web v1");
+    site.requests = 1;
+    assert_eq!(site.run(1), 1);
+    site.scale("web v1", 0).unwrap();
+    site.silent.extend(["n1", "n2"]);
+    assert_eq!(site.run(2), 0);
 }
 
 #[test]

@@ -25,8 +25,7 @@ use super::pull_override::FilePolicies;
 use super::restored_workers::wait_for_restored_workers;
 use super::volumes::snapshots::{before_update, predecessors};
 use super::{
-    delivery, deploy_check, exposed_port, host_paths, image_resolution, linked_paths, login,
-    scoped, wake,
+    delivery, deploy_check, exposed_port, host_paths, image_resolution, linked_paths, login, scoped,
 };
 use crate::Context;
 use crate::caller::USER_HEADER;
@@ -341,7 +340,6 @@ impl Prepared {
             &context.state(),
             &name,
         ));
-        wake::before_update(context, &stack, &options).await?;
         options.snapshots = before_update::take(context, &stack, &options).await?;
         let mut notes = Vec::from_iter(options.snapshots.keys().map(|name| format!("volume {name} has a snapshot from before this update, for `wharfie rollback --with-data`")));
         let command = Command::Deploy { stack, options }.within(scope.as_ref());
