@@ -319,10 +319,10 @@ fn next_run(state: &State, task: &Task) -> Option<RerunCause> {
     if status.state == TaskState::Rejected && (retries_creation || may_succeed()) {
         status.state = TaskState::Failed;
     }
-    // The program has not failed: it has made way for a replacement that never came.
-    if retries_creation
-        || status.is_due_to(ReasonCode::LeaseExpired) && !slot::must_not_repeat(state, task)
-    {
+    // The program has not failed. A cluster would have replaced the container if its host had stayed down.
+    let was_interrupted = status.is_due_to(ReasonCode::LeaseExpired)
+        || status.fault == Some(Fault::Unknown) && state.cluster.is_some();
+    if retries_creation || was_interrupted && !slot::must_not_repeat(state, task) {
         policy.condition = RestartCondition::OnFailure;
         policy.max_attempts = 0;
     }
