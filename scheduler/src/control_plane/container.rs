@@ -15,7 +15,8 @@ use wharfie_model::network::Network;
 use wharfie_model::network_options::apply_host_binding;
 use wharfie_model::rollout::Rollout;
 use wharfie_model::service::{
-    AnonymousVolumes, PROJECT_LABEL, SERVICE_LABEL, Service, ServiceMode, ServiceSpec,
+    AnonymousVolumes, PROJECT_LABEL, RestartCondition, SERVICE_LABEL, Service, ServiceMode,
+    ServiceSpec,
 };
 use wharfie_model::slot::Hold;
 use wharfie_model::task::{DesiredState, StopRequest, Task, TaskState, WaitsFor};
@@ -357,6 +358,10 @@ pub(super) fn stop(
     request: StopRequest,
 ) -> Result<Reply, CommandError> {
     let task = find(draft.state(), id)?;
+    if is_replaced_when_stopped(draft.state(), &task) {
+        slot::remove_keeping_log(draft, &task, &request);
+        return Ok(Reply::Done);
+    }
     let is_killed = request == StopRequest::kill() && is_active_replica(draft.state(), &task);
     if let Some(service) = draft.state().service_of(&task).cloned() {
         let details = is_killed.then_some(Hold::Killed);
@@ -377,6 +382,14 @@ pub(super) fn stop(
         }
     }
     Ok(Reply::Done)
+}
+
+/// Returns whether the container's slot gets a new container if a user stops this one, as it does in Swarm.
+fn is_replaced_when_stopped(state: &State, task: &Task) -> bool {
+    is_active_replica(state, task)
+        && state.service_of(task).is_some_and(|service| {
+            service.spec.is_from_swarm && service.spec.restart.condition != RestartCondition::Never
+        })
 }
 
 /// Returns whether the container is a service's replica that is up, and that nobody has stopped.
@@ -414,6 +427,9 @@ pub(super) fn remove(
         return Err(CommandError::ContainerRunning {
             name: task.name.clone(),
         });
+    }
+    if is_replaced_when_stopped(draft.state(), &task) {
+        return stop(draft, id, StopRequest::kill());
     }
     let is_killed = running == RunningContainers::Kill && is_active_replica(draft.state(), &task);
     services::remove_task(draft, &task, running, volumes);

@@ -467,8 +467,7 @@ fn cancel_renewal(draft: &mut Draft<'_>, service: &mut Service) {
             drain: Some(service.drain_timeout()),
             ..StopRequest::default()
         };
-        let request = slot::keeping_log(draft.state(), &new, &request);
-        slot::remove(draft, &new, &request);
+        slot::remove_keeping_log(draft, &new, &request);
     }
 }
 

@@ -97,8 +97,7 @@ fn drop_earlier_versions(draft: &mut Draft<'_>, service: &Service) {
         .cloned()
         .collect();
     for task in earlier {
-        let request = slot::keeping_log(draft.state(), &task, &service.stop);
-        slot::remove(draft, &task, &request);
+        slot::remove_keeping_log(draft, &task, &service.stop);
     }
 }
 

@@ -36,6 +36,6 @@ pub(crate) use self::view::serves_alone;
 pub use self::write::{RerunCause, rerun, restart};
 pub(crate) use self::write::{
     clear_hold, create, discard_successor, dismiss, fill, has_something_to_keep, hold, keeping_log,
-    recreate, release_holds, remove, replace_lost, request_successor, resume, resume_all,
-    run_again, stop, transfer, withdraw,
+    recreate, release_holds, remove, remove_keeping_log, replace_lost, request_successor, resume,
+    resume_all, run_again, stop, transfer, withdraw,
 };

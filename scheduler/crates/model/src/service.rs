@@ -107,6 +107,10 @@ pub struct ServiceSpec {
     /// (`docker service update --force`).
     #[serde(skip_serializing_if = "is_zero")]
     pub force_update: u64,
+    /// Whether Swarm's commands have created the service. A container that is stopped or removed on its own is then
+    /// replaced, as in Swarm.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_from_swarm: bool,
     /// The scope of the token or source that has defined the containers; `None` for an administrator. The leader sets
     /// it, and it stays with the definition through rollbacks.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -5,9 +5,12 @@ use std::collections::BTreeMap;
 use wharfie_model::content::ContentSpec;
 use wharfie_model::network::NetworkSpec;
 use wharfie_model::service::STACK_LABEL;
+use wharfie_model::task::StopRequest;
 
 use super::world::stack;
 use super::*;
+use crate::control_plane::command::{RunningContainers, Volumes};
+use crate::reconcile::slot;
 
 fn expecting(expected: ExpectedService) -> DeployOptions {
     DeployOptions {
@@ -94,4 +97,37 @@ fn a_stack_ends_with_the_last_of_its_resources() {
     world.command(Command::RemoveSecret { name }).unwrap();
     world.settle();
     assert!(world.plane.state().stacks.is_empty());
+}
+
+/// Matches dockerd 20.10.24, where the task fails and Swarm creates another.
+#[test]
+fn a_container_of_a_swarm_service_is_replaced_if_it_is_killed_or_removed() {
+    let kill = |container| Command::StopContainer {
+        container,
+        request: StopRequest::kill(),
+    };
+    let remove = |container| Command::RemoveContainer {
+        container,
+        running: RunningContainers::Kill,
+        volumes: Volumes::Keep,
+    };
+    for command in [kill, remove] {
+        for is_from_swarm in [true, false] {
+            let mut world = World::new();
+            let mut stack = stack("shop", "web v1 restart always");
+            stack.services.get_mut("web").unwrap().is_from_swarm = is_from_swarm;
+            let options = DeployOptions::default();
+            world.command(Command::Deploy { stack, options }).unwrap();
+            world.settle();
+            let old = slot::named(world.plane.state(), "shop-web-1")
+                .unwrap()
+                .container
+                .clone();
+            world.command(command(old.clone())).unwrap();
+            world.settle();
+            let mut tasks = world.plane.state().tasks.values();
+            let is_replaced = tasks.any(|task| task.container != old && slot::is_serving(task));
+            assert_eq!(is_replaced, is_from_swarm, "{}", world.tasks());
+        }
+    }
 }

@@ -13,7 +13,9 @@ use super::layout::{is_outdated_work, is_wanted};
 use super::roles::{is_owner, is_successor, owner_of, successor_of};
 use super::runs::{has_ended_or_is_stopping, is_latest_run, is_live, is_serving};
 use super::view;
-use super::write::{change_row, discard_successor, keeping_log, remove, run_again, withdraw};
+use super::write::{
+    change_row, discard_successor, keeping_log, remove, remove_keeping_log, run_again, withdraw,
+};
 use crate::reconcile::allocate::reuse;
 use crate::reconcile::stop::Dependents;
 use crate::reconcile::{fencing, gate, restart, rollout, volume_copies};
@@ -248,8 +250,7 @@ pub(in crate::reconcile) fn tidy(draft: &mut Draft<'_>, service: &Service) {
                 ..StopRequest::default()
             };
             if task.desired != DesiredState::Remove {
-                let request = keeping_log(state, &task, &request);
-                remove(draft, &task, &request);
+                remove_keeping_log(draft, &task, &request);
             }
         } else {
             // Otherwise a node that has lost its data would start it again.

@@ -114,8 +114,7 @@ pub(crate) fn has_something_to_keep(state: &State, service: &Service, slot: u32)
 pub(crate) fn discard_successor(draft: &mut Draft<'_>, service: &Service, slot: u32) {
     if let Some(task) = successor(draft.state(), service, slot).cloned() {
         if draft.state().is_stopped(&service.id, slot) {
-            let request = keeping_log(draft.state(), &task, &service.stop);
-            remove(draft, &task, &request);
+            remove_keeping_log(draft, &task, &service.stop);
         } else {
             dismiss(draft, service, &task);
         }
@@ -139,8 +138,7 @@ pub(crate) fn recreate(draft: &mut Draft<'_>, old: &Task, new: Task) {
         }
     });
     draft.set_task(new);
-    let request = keeping_log(draft.state(), old, &StopRequest::default());
-    remove(draft, old, &request);
+    remove_keeping_log(draft, old, &StopRequest::default());
 }
 
 /// Makes a standalone container the owner of a slot of another service, or of its own service.
@@ -401,6 +399,12 @@ pub(crate) fn dismiss(draft: &mut Draft<'_>, service: &Service, task: &Task) {
         drain: Some(service.drain_timeout()),
         ..keeping_log(draft.state(), task, &service.dismissal_of(task))
     };
+    remove(draft, task, &request);
+}
+
+/// Stops and removes a container that its service continues without.
+pub(crate) fn remove_keeping_log(draft: &mut Draft<'_>, task: &Task, request: &StopRequest) {
+    let request = keeping_log(draft.state(), task, request);
     remove(draft, task, &request);
 }
 

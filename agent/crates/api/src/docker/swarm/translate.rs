@@ -69,6 +69,7 @@ pub(crate) fn service(
     let mut spec = current.cloned().unwrap_or_else(|| ServiceSpec {
         name: name.service.clone(),
         attach: true,
+        is_from_swarm: true,
         ..ServiceSpec::default()
     });
     spec.labels = own_labels(&wanted.labels);
