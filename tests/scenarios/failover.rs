@@ -258,3 +258,14 @@ fn a_manager_that_starts_from_an_older_disk_catches_up() {
         .succeeds();
     knows(&cluster, "last");
 }
+
+#[test]
+fn a_service_without_a_restart_policy_comes_back_after_a_power_cut() {
+    let mut cluster = Cluster::of(1, 0);
+    let file = ANYWHERE.replace("    restart: always\n", "");
+    cluster.host(0).compose("app", &file, "up -d").succeeds();
+    let (before, _) = runs(&cluster, 0, "app-web-1", None);
+    cluster.power_off(0);
+    cluster.power_on(0);
+    runs(&cluster, 0, "app-web-1", Some(before));
+}

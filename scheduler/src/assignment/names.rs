@@ -388,6 +388,7 @@ fn container_names(
     });
     if has_name {
         names.push(task.name.clone());
+        names.extend(task.inherited_hostname.as_deref().map(str::to_owned));
         if spec.container.hostname.as_deref().is_some_and(is_template) {
             names.extend(placeholders::hostname(state, spec, task));
         }

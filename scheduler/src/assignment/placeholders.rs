@@ -35,13 +35,18 @@ pub(super) struct Filled {
 }
 
 fn fill_for_task(state: &State, spec: &ServiceSpec, task: &Task) -> Filled {
-    if !has_templates(&spec.container) {
-        return Filled {
+    let mut filled = if has_templates(&spec.container) {
+        fill(&spec.container, &container_data(state, spec, task))
+    } else {
+        Filled {
             container: spec.container.clone(),
             over_budget: None,
-        };
+        }
+    };
+    if let (None, Some(name)) = (&spec.container.hostname, &task.inherited_hostname) {
+        Arc::make_mut(&mut filled.container).hostname = Some(name.to_string());
     }
-    fill(&spec.container, &container_data(state, spec, task))
+    filled
 }
 
 /// Returns the definition of a replica that has no task yet. Strings that refer to the node are

@@ -25,7 +25,10 @@ pub(crate) use self::roles::{
     for_command, is_successor, is_superseded_migration, last_tasks, may_run_again, owner_of,
     successor_of,
 };
-pub use self::roles::{is_owner, is_unprepared_successor, joined, last, named, owner, successor};
+pub use self::roles::{
+    is_owner, is_unprepared_successor, joined, last, named, owner, successor,
+    with_inherited_hostname,
+};
 pub(crate) use self::runs::{
     has_container_run, has_ended_or_is_stopping, is_latest_run, is_refused, is_unreported,
     takes_requests, was_prepared,

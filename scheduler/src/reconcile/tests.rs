@@ -12,6 +12,7 @@ mod failed_updates;
 mod fencing;
 mod fleet;
 mod global;
+mod identity;
 mod mode_changes;
 mod network_changes;
 mod older_containers;

@@ -49,6 +49,7 @@ pub(super) fn review(review: &mut Review<'_>, spec: &ServiceSpec) {
         pre_start_of: _,
         per_replica: _,
         force_update: _,
+        is_from_swarm: _,
         // The leader overwrites it.
         author: _,
     } = spec;

@@ -155,6 +155,7 @@ pub(crate) fn new_task(name: &str, number: usize) -> Task {
         failed_nodes: 0,
         autonomy: Autonomy::Full,
         stopped_as_unhealthy: None,
+        inherited_hostname: None,
         resources: BTreeMap::new(),
         start_after: Timestamp::EPOCH,
         created_at: second(1),

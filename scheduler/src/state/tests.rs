@@ -145,6 +145,7 @@ fn task() -> impl Strategy<Value = Arc<Task>> {
                 autonomy: Autonomy::Full,
                 resources: BTreeMap::new(),
                 stopped_as_unhealthy: None,
+                inherited_hostname: None,
                 start_after: Timestamp::EPOCH,
                 created_at: Timestamp::EPOCH,
                 container_created_at: Timestamp::EPOCH,

@@ -50,6 +50,10 @@ pub struct Task {
     /// The replaced container, whose anonymous volumes this one takes over.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces: Option<ContainerId>,
+    /// The host name of the slot's earlier containers, if it has data. It takes the place of the container's short ID,
+    /// because programs such as RabbitMQ find their data by that name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inherited_hostname: Option<Box<str>>,
     /// The host ports that the slot had before this run, as in [`TaskStatus::ports`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub former_ports: BTreeMap<String, u16>,

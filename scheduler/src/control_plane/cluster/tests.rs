@@ -602,7 +602,7 @@ fn trusted_after_report(state: &mut State, node: &str, ca: &str) -> Vec<String> 
     description.ca = ca.into();
     decide(state, |draft| {
         register_node(draft, NodeId::new(node), description)?;
-        crate::reconcile::reconcile(draft, &mut Default::default());
+        crate::reconcile::reconcile(draft);
         Ok(Reply::Done)
     })
     .unwrap();

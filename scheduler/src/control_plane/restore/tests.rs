@@ -153,7 +153,7 @@ fn a_restored_volume_waits_for_a_worker_until_it_is_removed() {
         let mut ids = IdGenerator::new([0; 32]);
         let now = world.now.plus(std::time::Duration::from_secs(seconds));
         let mut draft = Draft::new(state, &mut ids, now);
-        crate::reconcile::reconcile(&mut draft, &mut Default::default());
+        crate::reconcile::reconcile(&mut draft);
         let mut tasks = draft.state().tasks.values();
         tasks.any(|task| task.status.state >= TaskState::Assigned)
     };

@@ -1,5 +1,5 @@
-//! What a new container takes over from the one that it replaces: its anonymous volumes, their node, and its
-//! host ports. Its addresses follow when it starts: see [`reuse`](crate::reconcile::allocate::reuse).
+//! What a new container takes over from the one that it replaces: its anonymous volumes, their node, its host name
+//! and its host ports. Its addresses follow when it starts: see [`reuse`](crate::reconcile::allocate::reuse).
 //!
 //! Only a node knows whether an image declares volumes, and it reports that after it has prepared the
 //! container. A successor that was created before the report may therefore [lack](lacks_data) the
@@ -7,14 +7,16 @@
 
 use std::collections::BTreeMap;
 
+use wharfie_model::container::NetworkMode;
 use wharfie_model::fencing::Autonomy;
 use wharfie_model::id::{ContainerId, NodeId};
 use wharfie_model::service::{AnonymousVolumes, Service};
 use wharfie_model::task::{DesiredState, Task, TaskState, TaskStatus, WaitsFor};
 use wharfie_model::time::Timestamp;
 
+use super::roles::owner;
 use super::runs::was_prepared;
-use crate::reconcile::data;
+use crate::reconcile::data::{self, Access};
 use crate::state::{Draft, State, is_on_node};
 
 /// Returns the first run of a new container, which is not in the state yet: pass it to [`fill`](super::fill) or
@@ -53,6 +55,7 @@ pub(crate) fn new_container(
         resources: BTreeMap::new(),
         waits_for: WaitsFor::Dependencies,
         replaces: source.and_then(|old| holder(draft.state(), old)),
+        inherited_hostname: inherited_hostname(draft.state(), service, slot, heir_of.is_some()),
         former_ports,
         failures: 0,
         restarts: 0,
@@ -63,6 +66,26 @@ pub(crate) fn new_container(
         created_at: draft.now,
         container_created_at: draft.now,
     }
+}
+
+/// Returns the host name of a slot's owner, if the next container gets data that may be stored under that name.
+fn inherited_hostname(
+    state: &State,
+    service: &Service,
+    slot: u32,
+    has_anonymous_volumes: bool,
+) -> Option<Box<str>> {
+    let (owner, container) = (owner(state, service, slot)?, &service.spec.container);
+    let stack = service.stack.as_deref().unwrap_or_default();
+    let has_data =
+        has_anonymous_volumes || !data::mounted(stack, container, Access::Write).is_empty();
+    let is_named_after_id = container.hostname.is_none()
+        && matches!(
+            container.network,
+            NetworkMode::Attached(_) | NetworkMode::None
+        );
+    let own = || owner.container.short().into();
+    (has_data && is_named_after_id).then(|| owner.inherited_hostname.clone().unwrap_or_else(own))
 }
 
 /// Returns whether the next container takes over this one's volumes. `--renew-anon-volumes` applies

@@ -8,7 +8,7 @@ use wharfie_model::slot::{Cause, Hold, Slot};
 use wharfie_model::task::{DesiredState, Task, TaskState};
 
 use super::layout::is_one_shot;
-use super::runs::was_prepared;
+use super::runs::{is_live, was_prepared};
 use crate::state::State;
 
 /// Returns a container's latest run, unless it is being removed.
@@ -108,6 +108,18 @@ pub fn named<'a>(state: &'a State, name: &str) -> Option<&'a Arc<Task>> {
         for_command(state, service, newest.slot)
     };
     owner.filter(|task| task.name == name).or(Some(newest))
+}
+
+/// Returns the container that has inherited this host name and has been started last. Programs look themselves up by
+/// their host name, which is normally their container's short ID.
+pub fn with_inherited_hostname<'a>(state: &'a State, name: &str) -> Option<&'a Arc<Task>> {
+    let mut newest_first = state.tasks.values().rev();
+    let heir = newest_first.find(|task| {
+        task.inherited_hostname.as_deref() == Some(name)
+            && task.desired == DesiredState::Running
+            && is_live(task)
+    })?;
+    state.container(&heir.container)
 }
 
 /// Returns the container whose namespaces or volumes another one shares, by its name, its id, or an

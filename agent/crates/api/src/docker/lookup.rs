@@ -68,7 +68,8 @@ pub(crate) fn containers(state: &State) -> Vec<ContainerRef> {
     containers
 }
 
-/// Finds a container by id, by name (with or without `/`), or by a unique prefix of its id.
+/// Finds a container by id, by name (with or without `/`), by a host name that it has inherited, or by a unique prefix
+/// of its id.
 ///
 /// # Errors
 ///
@@ -78,6 +79,7 @@ pub(crate) fn container(state: &State, text: &str) -> Result<ContainerRef, Engin
     if let Some(container) = state
         .container(&ContainerId::new(text))
         .or_else(|| slot::named(state, name))
+        .or_else(|| slot::with_inherited_hostname(state, text))
         .and_then(|task| ContainerRef::new(state, task))
     {
         return Ok(container);

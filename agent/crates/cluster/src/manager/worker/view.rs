@@ -192,6 +192,7 @@ fn task(assigned: &AssignedTask, node: &Node, status: Option<TaskStatus>) -> Tas
         failed_nodes: 0,
         autonomy: Autonomy::Full,
         stopped_as_unhealthy: None,
+        inherited_hostname: None,
         resources: assigned.resources.clone(),
         start_after: assigned.start_after,
         created_at: assigned.created_at,
