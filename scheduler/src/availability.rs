@@ -22,7 +22,6 @@ use wharfie_model::task::{DesiredState, Task, TaskState, WaitsFor};
 use wharfie_model::time::Timestamp;
 
 use crate::reconcile::gate::{self, Gate};
-use crate::reconcile::services;
 use crate::reconcile::{place, restart, slot};
 use crate::state::State;
 use crate::why;
@@ -104,15 +103,6 @@ fn has_no_node(state: &State, service: &Service) -> bool {
         && !(spec.routes.is_empty() && spec.container.ports.is_empty())
         && !state.has_stopped_slots(&service.id)
         && (state.nodes.values()).all(|node| place::violates_constraints(spec, node))
-}
-
-/// Returns why the next request would not wake a sleeping service.
-pub(crate) fn wake_failure(state: &State, service: &Service) -> Option<String> {
-    let is_gated = service.is_asleep() && !services::is_simply_running(state, service);
-    match is_gated.then(|| gate::gate(state, service))? {
-        Gate::Failed(reason) => Some(reason),
-        Gate::Open | Gate::Waiting(_) => None,
-    }
 }
 
 /// Returns why the last run of a scheduled service has failed. One that was stopped has no result.

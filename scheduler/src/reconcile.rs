@@ -35,7 +35,7 @@ pub(crate) mod nodes;
 pub(crate) mod reap;
 mod reschedule;
 mod schedule;
-pub(crate) mod services;
+mod services;
 mod stop;
 mod unclean_stops;
 pub mod volume_copies;
@@ -162,7 +162,7 @@ pub fn observe(draft: &mut Draft<'_>, node: &NodeId, report: &Report) {
         }
         if is_newer_status(task, &status) {
             let status = restart::fail_if_unhealthy(task, status);
-            draft.push(Change::Observe(id.clone(), Box::new(status)));
+            slot::observe(draft, id, status);
         }
     }
     for id in &report.removed_containers {
@@ -172,7 +172,7 @@ pub fn observe(draft: &mut Draft<'_>, node: &NodeId, report: &Report) {
         if let Some(run) = asked.cloned() {
             allocate::lease::record_container(draft, &run);
             allocate::spare::record(draft, &run);
-            draft.push(Change::ForgetContainer(id.clone()));
+            slot::forget(draft, id);
         }
     }
     for name in &report.removed_volumes {
@@ -235,7 +235,7 @@ fn count_offline_restart(draft: &mut Draft<'_>, node: &NodeId, restart: &Offline
     let mut task = (**task).clone();
     task.restarts = restart.tally.restarts;
     task.failures = restart.tally.failures;
-    draft.set_task(task);
+    slot::amend(draft, task);
 }
 
 /// Forgets a copy of a volume that its node has deleted. A volume that a user removed is dropped

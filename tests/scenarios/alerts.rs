@@ -246,7 +246,10 @@ fn a_service_that_is_down_is_an_alert_whatever_the_cause() {
     alerts(&host, &["the HTTP ingress is not responding"]);
     host.shell(&format!("kill -CONT {ingress}")).succeeds();
     host.wharfie("-p app rm -f migrate").succeeds();
-    alerts(&host, &["app_sleeps cannot wake up"]);
+    host.shell(
+        "curl -s --max-time 60 -o /dev/null -w %{http_code} -H 'Host: app.test' http://127.0.0.1/",
+    )
+    .says("404");
     host.wharfie("-p app down -t0").succeeds();
 }
 

@@ -6,6 +6,7 @@ mod cycles;
 mod guarantees;
 mod imports;
 mod messages;
+mod task_writers;
 
 use std::fs;
 use std::path::{Path, PathBuf};

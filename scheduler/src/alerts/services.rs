@@ -5,7 +5,7 @@ use wharfie_model::service::Service;
 use wharfie_model::time::Timestamp;
 
 use super::alert;
-use crate::availability::{Availability, run_failure, wake_failure};
+use crate::availability::{Availability, run_failure};
 use crate::reachability;
 use crate::reconcile::slot;
 use crate::state::State;
@@ -19,9 +19,7 @@ pub(super) fn failing(state: &State, now: Timestamp) -> Vec<Alert> {
 
 /// All causes share a key, so a service that goes from one to another is neither resolved nor sent again.
 fn unavailable(state: &State, service: &Service, now: Timestamp) -> Option<Alert> {
-    let (problem, causes, is_total) = if let Some(cause) = wake_failure(state, service) {
-        ("cannot wake up".to_owned(), vec![cause], true)
-    } else if let Some(cause) = run_failure(service) {
+    let (problem, causes, is_total) = if let Some(cause) = run_failure(service) {
         ("has failed in its last run".to_owned(), vec![cause], false)
     } else {
         let found = Availability::of(state, service, now);

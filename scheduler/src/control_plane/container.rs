@@ -343,10 +343,13 @@ fn ignore_dependencies(draft: &mut Draft<'_>, id: &ContainerId) -> Result<Arc<Ta
         task.desired == DesiredState::Ready && draft.state().is_stopped(&task.service, task.slot);
     let is_waiting = task.status.state < TaskState::Assigned || is_only_created;
     if is_waiting && task.waits_for != WaitsFor::Nothing {
-        draft.set_task(Task {
-            waits_for: WaitsFor::Nothing,
-            ..(*task).clone()
-        });
+        slot::amend(
+            draft,
+            Task {
+                waits_for: WaitsFor::Nothing,
+                ..(*task).clone()
+            },
+        );
     }
     find(draft.state(), id)
 }
@@ -371,15 +374,7 @@ pub(super) fn stop(
     // Cancel the next run, which is still waiting for the previous one, and stop the previous one.
     let runs: Vec<Arc<Task>> = draft.state().container_tasks(id).cloned().collect();
     for run in runs {
-        let has_started = run.desired != DesiredState::Ready;
-        if has_started && slot::is_live(&run) && run.stop.as_deref() != Some(&request) {
-            let desired = run.desired.max(DesiredState::Shutdown);
-            draft.push(Change::Desire(
-                run.id.clone(),
-                desired,
-                Some(request.clone()),
-            ));
-        }
+        slot::stop_now(draft, &run, &request);
     }
     Ok(Reply::Done)
 }
@@ -475,7 +470,7 @@ pub(super) fn rename(
     for run in runs {
         let mut run = (*run).clone();
         name.clone_into(&mut run.name);
-        draft.set_task(run);
+        slot::amend(draft, run);
     }
     Ok(Reply::Done)
 }
@@ -511,10 +506,13 @@ pub(super) fn redefine(
         connected.map_err(|error| cannot_connect(&task, &error))?;
     } else {
         // The next start attaches it to its networks.
-        draft.set_task(Task {
-            attachments: Vec::new(),
-            ..(*task).clone()
-        });
+        slot::amend(
+            draft,
+            Task {
+                attachments: Vec::new(),
+                ..(*task).clone()
+            },
+        );
     }
     Ok(Reply::Done)
 }

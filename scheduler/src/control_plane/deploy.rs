@@ -722,7 +722,7 @@ fn set_service(
     }
     for task in staying {
         let version = service.version;
-        draft.set_task(Task { version, ..task });
+        slot::amend(draft, Task { version, ..task });
     }
     if old.is_asleep() && replace && options.start == Start::Now {
         autoscale::start_previous_version(draft, &old, &service);

@@ -79,13 +79,14 @@ fn foreign_users(state: &State, stack: &str, network: &NetworkId) -> Vec<String>
 
 /// Keeps the container, and attaches it to the new network at its next run.
 fn restart(draft: &mut Draft<'_>, task: &Task) {
-    if task.desired >= DesiredState::Shutdown {
-        return;
-    }
-    let runs_again = slot::may_run_again(draft.state(), task);
-    draft.desire(task, DesiredState::Shutdown, Some(&StopRequest::default()));
-    if runs_again {
+    if task.desired < DesiredState::Shutdown {
         let cause = RerunCause::User(WaitsFor::UnfailedDependencies);
-        slot::rerun(draft, task, task.desired, cause, "its network is replaced");
+        slot::interrupt(
+            draft,
+            task,
+            &StopRequest::default(),
+            cause,
+            "its network is replaced",
+        );
     }
 }

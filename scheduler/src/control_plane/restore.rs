@@ -270,18 +270,13 @@ fn move_users(draft: &mut Draft<'_>, volumes: &BTreeSet<String>, to: &NodeId) {
         .map(|task| task.container.clone())
         .collect();
     for container in containers {
-        let runs: Vec<&Arc<Task>> = state.container_tasks(&container).collect();
-        let Some((last, earlier)) = runs.split_last() else {
+        let Some(last) = state.container(&container) else {
             continue;
         };
-        for run in earlier {
-            draft.push(Change::RemoveTask(run.id.clone()));
-        }
         if let Some(former) = last.node.as_ref().and_then(|node| state.nodes.get(node)) {
             loss::lose_anonymous_volumes(draft, last, former);
         }
         let mut task = Task::clone(last);
-        task.resources.clear();
         if task.status.state.is_terminal() || task.desired > DesiredState::Running {
             task.node = Some(to.clone());
         } else {
@@ -291,7 +286,7 @@ fn move_users(draft: &mut Draft<'_>, volumes: &BTreeSet<String>, to: &NodeId) {
             task.node = is_standalone.then(|| to.clone());
             task.status = TaskStatus::new(TaskState::New, draft.now, RESTORED);
         }
-        draft.set_task(task);
+        slot::relocate(draft, task);
     }
 }
 

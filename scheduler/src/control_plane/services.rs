@@ -26,7 +26,7 @@ use crate::control_plane::error::CommandError;
 use crate::control_plane::steps;
 use crate::reconcile::gate::wave;
 use crate::reconcile::{reap, rollout, slot};
-use crate::state::{Change, Draft, State, is_on_node};
+use crate::state::{Change, Draft, State};
 
 /// Removes a stack or some of its services. A stack that does not exist is already down.
 pub(super) fn remove_stack(
@@ -231,14 +231,7 @@ pub(super) fn kill(
     for service in find(draft.state(), stack, &names)? {
         stop_service(draft, &service, &request)?;
         for task in tasks(draft.state(), &service) {
-            if slot::is_live(&task) && task.desired != DesiredState::Ready {
-                let desired = task.desired.max(DesiredState::Shutdown);
-                draft.push(Change::Desire(
-                    task.id.clone(),
-                    desired,
-                    Some(request.clone()),
-                ));
-            }
+            slot::stop_now(draft, &task, &request);
         }
     }
     Ok(Reply::Done)
@@ -438,12 +431,15 @@ fn skip_backoff(draft: &mut Draft<'_>, service: &Service) {
         .cloned()
         .collect();
     for task in waiting {
-        draft.set_task(Task {
-            failures: 0,
-            restarts: 0,
-            start_after: Timestamp::EPOCH,
-            ..(*task).clone()
-        });
+        slot::amend(
+            draft,
+            Task {
+                failures: 0,
+                restarts: 0,
+                start_after: Timestamp::EPOCH,
+                ..(*task).clone()
+            },
+        );
     }
 }
 
@@ -732,19 +728,7 @@ pub(super) fn remove_task(
     if let Some(service) = service.filter(|service| !has_other && !is_former(service)) {
         slot::stop(draft, &service.id, [task.slot], &[Hold::Removed]);
     }
-    // A run that is waiting for dependencies is simply canceled. The node knows the container
-    // through the previous run.
-    let on_node = (draft.state().container_tasks(&task.container)).rfind(|run| is_on_node(run));
-    let runs: BTreeSet<_> = (on_node.map(|run| run.id.clone()).into_iter())
-        .chain([task.id.clone()])
-        .collect();
-    for run in runs {
-        draft.push(Change::Desire(
-            run,
-            DesiredState::Remove,
-            Some(request.clone()),
-        ));
-    }
+    slot::remove_now(draft, task, &request);
 }
 
 /// Reverts services to their previous version. A rollback in progress continues.

@@ -27,6 +27,7 @@ use wharfie_model::network::{Attachment, Network, mac_of};
 use wharfie_model::service::Service;
 use wharfie_model::task::{DesiredState, Task};
 
+use super::slot;
 use crate::state::{Change, Draft, State};
 pub use error::AllocationError;
 use pool::Pool;
@@ -55,7 +56,7 @@ pub(super) fn pass(draft: &mut Draft<'_>, open: Vec<Arc<Task>>) -> Vec<Arc<Task>
             Err(_) if service.is_standalone() && task.desired == DesiredState::Ready => {
                 ready.push(task);
             }
-            Err(error) => draft.set_pending_reason(&task, error.to_string()),
+            Err(error) => slot::wait(draft, &task, error.to_string(), None),
         }
     }
     for (network, address) in pool.into_cursors() {
@@ -102,9 +103,8 @@ fn attach(
     task.attachments = attachments;
     reuse::detach_predecessors(draft, &task);
     spare::yield_to(draft, service, &task);
-    let task = Arc::new(task);
-    draft.push(Change::SetTask(task.clone()));
-    Ok(task)
+    slot::amend(draft, task.clone());
+    Ok(Arc::new(task))
 }
 
 /// Returns whether the task has an address on each of the networks.
@@ -116,7 +116,7 @@ fn is_placed(networks: &[Arc<Network>], task: &Task) -> bool {
     networks.iter().all(is_attached)
 }
 
-/// Allocates the missing addresses of a prepared container before its start.
+/// Starts a prepared container, with the addresses that it is missing.
 ///
 /// # Errors
 ///
@@ -126,12 +126,11 @@ pub fn connect(
     service: &Arc<Service>,
     task: &Task,
 ) -> Result<(), AllocationError> {
-    let task = Task {
-        desired: DesiredState::Running,
-        ..task.clone()
-    };
+    slot::start(draft, task);
     let mut pool = Pool::default();
-    attach(draft, &mut pool, service, Arc::new(task))?;
+    if let Some(task) = draft.state().tasks.get(&task.id).cloned() {
+        attach(draft, &mut pool, service, task)?;
+    }
     for (network, address) in pool.into_cursors() {
         draft.push(Change::SetAddressCursor(network, address));
     }
@@ -164,7 +163,7 @@ pub fn reconnect(
         ..task.clone()
     };
     spare::yield_to(draft, service, &task);
-    draft.set_task(task);
+    slot::amend(draft, task);
     for (network, address) in pool.into_cursors() {
         draft.push(Change::SetAddressCursor(network, address));
     }

@@ -80,10 +80,13 @@ pub(super) fn pass(draft: &mut Draft<'_>) {
     let exclusive = affected
         .filter(|it| it.autonomy.is_full() && slot::is_live(it) && !autonomy(state, it).is_full());
     for task in Vec::from_iter(exclusive) {
-        draft.set_task(Task {
-            autonomy: Autonomy::KeepRunning,
-            ..Task::clone(&task)
-        });
+        slot::amend(
+            draft,
+            Task {
+                autonomy: Autonomy::KeepRunning,
+                ..Task::clone(&task)
+            },
+        );
     }
 }
 

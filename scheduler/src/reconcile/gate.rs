@@ -107,27 +107,32 @@ pub(super) fn pass(draft: &mut Draft<'_>) -> Vec<Arc<Task>> {
     let mut open = Vec::new();
     for task in waiting {
         if let Some(reason) = previous_run(draft.state(), &task) {
-            draft.set_pending_reason(&task, reason);
+            slot::wait(draft, &task, reason, None);
             continue;
         }
         let Some(service) = draft.state().service_of(&task).cloned() else {
             continue;
         };
         if let Some(reason) = predecessor(draft.state(), &service, &task) {
-            draft.set_pending_reason(&task, reason);
+            slot::wait(draft, &task, reason, None);
             continue;
         }
         if let Some(former) = leaving.iter().find(|former| is_former(former, &service)) {
-            draft.set_pending_reason(&task, format!("waiting for {former} to be removed"));
+            slot::wait(
+                draft,
+                &task,
+                format!("waiting for {former} to be removed"),
+                None,
+            );
             continue;
         }
         if is_unmigrated(&service, &task) {
-            draft.set_pending_reason(&task, UNMIGRATED);
+            slot::wait(draft, &task, UNMIGRATED, None);
             continue;
         }
         if is_exempt(draft.state(), &task) {
             match creation::earlier_user_of_volume(draft.state(), &service, &task) {
-                Some(reason) => draft.set_pending_reason(&task, reason),
+                Some(reason) => slot::wait(draft, &task, reason, None),
                 None => open.push(task.clone()),
             }
             continue;
@@ -141,7 +146,7 @@ pub(super) fn pass(draft: &mut Draft<'_>) -> Vec<Arc<Task>> {
                 open.push(task.clone())
             }
             Gate::Waiting(reason) | Gate::Failed(reason) => {
-                draft.set_pending_reason(&task, reason.clone())
+                slot::wait(draft, &task, reason.clone(), None)
             }
         }
     }

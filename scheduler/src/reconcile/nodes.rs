@@ -20,11 +20,11 @@ use wharfie_model::id::NodeId;
 use wharfie_model::node::{Availability, Node, NodeStatus};
 use wharfie_model::service::Service;
 use wharfie_model::slot::Hold;
-use wharfie_model::task::{DesiredState, StopRequest, Task, TaskState, TaskStatus};
+use wharfie_model::task::{DesiredState, Task, TaskState};
 
 use super::allocate::lease;
 use super::{data, disruption, fencing, place, restart, slot};
-use crate::state::{Change, Draft, State, is_on_node};
+use crate::state::{Draft, State};
 
 pub(super) fn pass(draft: &mut Draft<'_>) {
     data::shared::release_nodes(draft);
@@ -67,7 +67,7 @@ fn replace_lost(draft: &mut Draft<'_>, node: &Node, task: &Task) {
     // The removal of a service does not wait for a node that may never return.
     if service.removal.is_some() {
         lease::record_container(draft, task);
-        draft.push(Change::ForgetContainer(task.container.clone()));
+        slot::forget(draft, &task.container);
         return;
     }
     if task.status.state.is_terminal() || is_bound(draft.state(), &service, task) {
@@ -84,31 +84,12 @@ fn replace_lost(draft: &mut Draft<'_>, node: &Node, task: &Task) {
 
 /// Gives up a container on a node that is down. The node removes it when it returns.
 pub(crate) fn abandon(draft: &mut Draft<'_>, node: &Node, task: &Task) {
-    slot::replace_lost(draft, task);
-    if !is_on_node(task) {
-        draft.push(Change::RemoveTask(task.id.clone()));
-    }
-    // If a run has not reached the node, its container is abandoned through the previous run.
-    let on_node = (draft.state().container_tasks(&task.container)).rfind(|run| is_on_node(run));
-    let Some(task) = &on_node.cloned() else {
-        return;
-    };
     let why = match node.status_reason.as_str() {
         "" => String::new(),
         reason => format!(": {reason}"),
     };
     let reason = format!("node {} is down{why}", node.name());
-    if task.desired != DesiredState::Remove {
-        let request = slot::keeping_log(draft.state(), task, &StopRequest::default());
-        draft.desire(task, DesiredState::Remove, Some(&request));
-    }
-    let status = TaskStatus {
-        // The replacement takes the address of the container that has run, not of a successor that was only prepared.
-        started_at: task.status.started_at,
-        finished_at: Some(draft.now),
-        ..TaskStatus::new(TaskState::Orphaned, draft.now, reason)
-    };
-    draft.push(Change::Observe(task.id.clone(), Box::new(status)));
+    slot::abandon(draft, task, reason);
 }
 
 /// Returns whether no other node is eligible for a running container. It may well be serving, since
@@ -146,7 +127,7 @@ pub(crate) fn forget_containers(draft: &mut Draft<'_>, node: &NodeId) {
     let tasks = draft.state().node_tasks(node);
     let containers: BTreeSet<_> = tasks.map(|task| task.container.clone()).collect();
     for container in containers {
-        draft.push(Change::ForgetContainer(container));
+        slot::forget(draft, &container);
     }
 }
 

@@ -69,14 +69,14 @@ pub(super) fn pass(draft: &mut Draft<'_>, open: Vec<Arc<Task>>) {
             if let Some(volume) = copying.iter().find(awaited) {
                 let volume = volume.clone();
                 let reason = Unschedulable::VolumeBeingCopied { volume };
-                draft.set_pending(task, reason.to_string(), reason.code());
+                slot::wait(draft, task, reason.to_string(), reason.code());
                 continue;
             }
             if let Some(node) = &awaited_node
                 && data::awaited::holds(draft.state(), task)
             {
                 let reason = Unschedulable::NodeAwaited { node: node.clone() };
-                draft.set_pending(task, reason.to_string(), reason.code());
+                slot::wait(draft, task, reason.to_string(), reason.code());
                 continue;
             }
             let rival = fencing::rival(draft.state(), task)
@@ -84,12 +84,12 @@ pub(super) fn pass(draft: &mut Draft<'_>, open: Vec<Arc<Task>>) {
             if let Some(reason) =
                 rival.or_else(|| data::shared::awaited_first_user(draft.state(), &spec, task))
             {
-                draft.set_pending_reason(task, reason);
+                slot::wait(draft, task, reason, None);
                 continue;
             }
             match placer.place(draft.state(), &mut group, &spec, task) {
                 Ok(node) => assign(draft, &spec, task, node),
-                Err(why) => draft.set_pending(task, why.to_string(), why.code()),
+                Err(why) => slot::wait(draft, task, why.to_string(), why.code()),
             }
         }
         placer.end(group);
@@ -105,7 +105,7 @@ fn assign(draft: &mut Draft<'_>, spec: &ServiceSpec, task: &Task, node: NodeId) 
     task.node = Some(node);
     data::bind(draft, spec, &task);
     task.autonomy = fencing::autonomy(draft.state(), &task);
-    draft.set_task(task);
+    slot::amend(draft, task);
 }
 
 /// The state of one pass: the nodes, with the containers placed so far.

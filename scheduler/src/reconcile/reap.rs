@@ -220,7 +220,7 @@ fn switch_to_successor(draft: &mut Draft<'_>, network: &Network) {
     for task in attached {
         let mut task = (*task).clone();
         task.attachments.retain(|it| it.network != network.id);
-        draft.set_task(task);
+        slot::amend(draft, task);
     }
     let services: Vec<Arc<Service>> = draft
         .state()

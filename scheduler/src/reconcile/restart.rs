@@ -20,7 +20,7 @@ use wharfie_model::reason::ReasonCode;
 use wharfie_model::restart::decide;
 use wharfie_model::service::{RestartCondition, Service};
 use wharfie_model::task::{
-    DesiredState, Fault, Health, HealthStatus, Task, TaskState, TaskStatus, WaitsFor,
+    DesiredState, Fault, Health, HealthStatus, StopRequest, Task, TaskState, TaskStatus, WaitsFor,
 };
 use wharfie_model::task_report::RestartCount;
 use wharfie_model::time::Timestamp;
@@ -57,11 +57,7 @@ fn restart_unhealthy(draft: &mut Draft<'_>) {
         .filter_map(|task| Some((task.clone(), unhealthy_to_restart(state, task, draft.now)?)))
         .collect();
     for (task, reason) in unhealthy {
-        draft.set_task(Task {
-            desired: DesiredState::Shutdown,
-            stopped_as_unhealthy: Some(reason.into()),
-            ..(*task).clone()
-        });
+        slot::stop_as_unhealthy(draft, &task, reason);
     }
 }
 
@@ -76,16 +72,13 @@ fn restart_stale_namespaces(draft: &mut Draft<'_>) {
         .cloned()
         .collect();
     for task in stale {
-        if task.status.state == TaskState::Running {
-            draft.desire(&task, DesiredState::Shutdown, None);
-        }
         let cause = RerunCause::Policy {
             failures: 0,
             start_after: Timestamp::EPOCH,
         };
         let reason =
             "restarting, because the container whose namespace or volumes it shares was restarted";
-        slot::rerun(draft, &task, DesiredState::Running, cause, reason);
+        slot::interrupt(draft, &task, &StopRequest::default(), cause, reason);
     }
 }
 

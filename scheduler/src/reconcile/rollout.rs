@@ -209,6 +209,7 @@ fn step(draft: &mut Draft<'_>, service: &Arc<Service>) -> Option<Timestamp> {
     let service = &catch_up(draft, service);
     let service = &replace_canaries(draft, service);
     remember_serving_version(draft, service);
+    drop_superseded(draft, service);
     let mut slots = slots::of(draft.state(), service, RolloutMode::Active);
     let outcome = outcome::of(draft.state(), service, &slots, draft.now);
     let is_paused = service.rollout.has_ended() || matches!(outcome, RolloutOutcome::Failed { .. });
@@ -304,6 +305,24 @@ fn lacks_canaries(state: &State, service: &Service) -> bool {
     })
 }
 
+/// Empties the slots whose first container was still waiting when the next version arrived: its conditions are no longer
+/// known.
+fn drop_superseded(draft: &mut Draft<'_>, service: &Service) {
+    let state = draft.state();
+    let owners = state
+        .slots_of(&service.id)
+        .filter_map(|row| slot::owner_of(state, row));
+    let superseded = owners.filter(|owner| {
+        owner.version != service.version
+            && Some(owner.version) != service.rollout.previous
+            && slot::is_held_back(owner)
+            && !data::keeps_anonymous_volumes(service, owner)
+    });
+    for owner in superseded.cloned().collect::<Vec<_>>() {
+        slot::dismiss(draft, service, &owner);
+    }
+}
+
 /// Returns the successors of an update that do not serve, where the owner must leave its node. It cannot, because a
 /// slot has only one successor.
 fn blocking_successors(state: &State, service: &Service) -> Vec<Arc<Task>> {
@@ -361,10 +380,13 @@ fn advance(
         return;
     };
     if waits_for_node_in_vain(state, service, new) {
-        return draft.set_task(Task {
-            node: None,
-            ..Task::clone(new)
-        });
+        return slot::amend(
+            draft,
+            Task {
+                node: None,
+                ..Task::clone(new)
+            },
+        );
     }
     let owner = slot
         .owner

@@ -295,9 +295,10 @@ fn remove_others(draft: &mut Draft<'_>, service: &Service, runs: &[JobRun]) {
         .collect();
     let request = StopRequest {
         remove_volumes: true,
+        drain: Some(service.drain_timeout()),
         ..StopRequest::default()
     };
     for task in others {
-        draft.retire(&task, DesiredState::Remove, Some(&request));
+        slot::remove(draft, &task, &request);
     }
 }

@@ -64,7 +64,7 @@ fn fill(draft: &mut Draft<'_>, service: &Service) {
 
 /// Returns whether the service's version has been deployed, so that another replica needs nothing that its first
 /// containers had to wait for. A `per_replica` step is needed by each.
-pub(crate) fn is_simply_running(state: &State, service: &Service) -> bool {
+fn is_simply_running(state: &State, service: &Service) -> bool {
     let stack = service.stack.as_deref().unwrap_or_default();
     let dependencies = service.spec.depends_on.keys();
     let mut dependencies = dependencies.filter_map(|name| state.service_named(stack, name));

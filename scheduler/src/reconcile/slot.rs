@@ -10,10 +10,11 @@ mod decide;
 mod identity;
 mod layout;
 mod roles;
+mod rows;
 mod runs;
 mod step;
+mod tasks;
 mod view;
-mod write;
 
 pub(crate) use self::identity::new_container;
 pub(super) use self::layout::must_not_repeat;
@@ -29,16 +30,18 @@ pub use self::roles::{
     is_owner, is_unprepared_successor, joined, last, named, owner, successor,
     with_inherited_hostname,
 };
+pub(crate) use self::rows::{
+    abandon, clear_hold, create, discard_successor, fill, has_something_to_keep, hold, recreate,
+    release_holds, replace_lost, request_successor, restart, resume, resume_all, stop, transfer,
+};
 pub(crate) use self::runs::{
     has_container_run, has_ended_or_is_stopping, is_latest_run, is_refused, is_unreported,
     takes_requests, was_prepared,
 };
 pub use self::runs::{has_run, holds_addresses, is_held_back, is_live, is_serving};
 pub(super) use self::step::{pass, start, tidy};
-pub(crate) use self::view::serves_alone;
-pub use self::write::{RerunCause, rerun, restart};
-pub(crate) use self::write::{
-    clear_hold, create, discard_successor, dismiss, fill, has_something_to_keep, hold, keeping_log,
-    recreate, release_holds, remove, remove_keeping_log, replace_lost, request_successor, resume,
-    resume_all, run_again, stop, transfer, withdraw,
+pub(crate) use self::tasks::{
+    RerunCause, amend, dismiss, forget, interrupt, observe, relocate, remove, remove_keeping_log,
+    remove_now, rerun, run_again, stop_as_unhealthy, stop_now, wait, withdraw,
 };
+pub(crate) use self::view::serves_alone;

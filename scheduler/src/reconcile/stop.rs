@@ -20,29 +20,26 @@ use super::slot;
 use crate::state::{Draft, State, is_on_node};
 
 pub(super) fn pass(draft: &mut Draft<'_>) {
-    let state = draft.state();
-    let services = state
-        .unsettled_services()
-        .filter(|service| service.removal.is_some());
+    let services = draft.state().unsettled_services();
+    let removed = services.filter_map(|service| Some((service.clone(), service.removal.clone()?)));
     let mut dependents = Dependents::default();
-    for service in services.cloned().collect::<Vec<_>>() {
+    for (service, request) in removed.collect::<Vec<_>>() {
         let waits = dependents.are_stopping(draft.state(), &service);
         let tasks: Vec<Arc<Task>> = draft.state().service_tasks(&service.id).cloned().collect();
         for task in tasks {
             if !is_on_node(&task) {
                 slot::withdraw(draft, &task);
             } else if !(waits && is_in_use(draft.state(), &task)) {
-                draft.desire(&task, DesiredState::Remove, service.removal.as_ref());
+                slot::remove(draft, &task, &request);
             }
         }
     }
 }
 
-/// Returns whether this is a running task, or an earlier run of a running container. A deployment
-/// may still keep the container, and cannot undo the removal of one of its runs.
+/// Returns whether the container is running. A deployment may still keep it, and cannot undo its removal.
 fn is_in_use(state: &State, task: &Task) -> bool {
     let mut runs = state.container_tasks(&task.container);
-    is_running(task) || task.status.state.is_terminal() && runs.any(|run| is_running(run))
+    runs.any(|run| is_running(run))
 }
 
 fn is_running(task: &Task) -> bool {

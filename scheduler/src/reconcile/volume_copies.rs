@@ -13,7 +13,7 @@
 //! A move also stops and moves the containers that must share a node with the volume's containers.
 //! It is aborted if the volume or its destination is removed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ use wharfie_model::volume::{Volume, VolumeCopy};
 
 use super::colocation::Ties;
 use super::data::{self, sharing};
-use super::{allocate, own_volumes, place, slot};
+use super::{own_volumes, place, slot};
 use crate::assignment::joined_containers;
 use crate::assignment::spec_of;
 use crate::backups::before_update;
@@ -400,10 +400,13 @@ fn move_follower(draft: &mut Draft<'_>, container: &ContainerId, to: &NodeId) {
     move_container(draft, container, to);
     // It follows neither data nor another container, so it could be placed on any node.
     if is_free && let Some(moved) = draft.state().container(container).cloned() {
-        draft.set_task(Task {
-            node: Some(to.clone()),
-            ..Task::clone(&moved)
-        });
+        slot::amend(
+            draft,
+            Task {
+                node: Some(to.clone()),
+                ..Task::clone(&moved)
+            },
+        );
     }
 }
 
@@ -430,25 +433,22 @@ pub(super) fn move_users(draft: &mut Draft<'_>, volume: &str, to: &NodeId) {
 /// volumes stays behind, and is deleted there. A [standalone](data::standalone) container is not
 /// moved, nor is a global service's.
 pub(super) fn move_container(draft: &mut Draft<'_>, container: &ContainerId, to: &NodeId) {
-    let runs: Vec<Arc<Task>> = draft.state().container_tasks(container).cloned().collect();
-    let Some((last, earlier)) = runs.split_last() else {
+    let Some(last) = &draft.state().container(container).cloned() else {
         return;
     };
     if (draft.state().service_of(last)).is_some_and(|it| it.is_standalone() || it.is_on_each_node())
     {
         return;
     }
-    allocate::keep_addresses(draft, last);
-    for run in earlier {
-        draft.push(Change::RemoveTask(run.id.clone()));
-    }
     // A container that should run is placed like a new one, so the node must have room for it.
     let is_waiting = last.status.state < TaskState::Assigned;
-    draft.set_task(Task {
-        node: (!is_waiting).then(|| to.clone()),
-        resources: BTreeMap::new(),
-        ..Task::clone(last)
-    });
+    slot::relocate(
+        draft,
+        Task {
+            node: (!is_waiting).then(|| to.clone()),
+            ..Task::clone(last)
+        },
+    );
 }
 
 /// Returns the names of the volumes that are being copied.

@@ -8,10 +8,8 @@ use std::sync::Arc;
 
 use indexmap::IndexMap;
 use wharfie_model::id::{ContainerId, NetworkId, NodeId, ServiceId, TaskId};
-use wharfie_model::reason::ReasonCode;
 use wharfie_model::rollout::PhaseStart;
 use wharfie_model::sha256::Sha256;
-use wharfie_model::task::{DesiredState, StopRequest, Task, TaskState, TaskStatus};
 use wharfie_model::time::Timestamp;
 
 use super::load::LoadHistory;
@@ -159,58 +157,6 @@ impl<'a> Draft<'a> {
     #[cfg(debug_assertions)]
     pub(crate) fn mark_all_unsettled(&mut self) {
         self.state.mark_all_unsettled();
-    }
-
-    /// Raises the desired state of a task. The desired state never moves backward.
-    pub(crate) fn desire(
-        &mut self,
-        task: &Task,
-        desired: DesiredState,
-        stop: Option<&StopRequest>,
-    ) {
-        if task.desired < desired {
-            let change = Change::Desire(task.id.clone(), desired, stop.cloned());
-            self.push(change);
-        }
-    }
-
-    /// Drains and then stops a task whose clients continue with other containers, or with its next
-    /// run.
-    pub(crate) fn retire(
-        &mut self,
-        task: &Task,
-        desired: DesiredState,
-        stop: Option<&StopRequest>,
-    ) {
-        let service = self.state.service_of(task);
-        let stop = StopRequest {
-            drain: service.map(|service| service.drain_timeout()),
-            ..stop.cloned().unwrap_or_default()
-        };
-        self.desire(task, desired, Some(&stop));
-    }
-
-    /// Sets the reason why a task is still pending.
-    pub(crate) fn set_pending_reason(&mut self, task: &Task, reason: impl Into<String>) {
-        self.set_pending(task, reason.into(), None);
-    }
-
-    /// Like [`Self::set_pending_reason`], for a reason that decisions may depend on.
-    pub(crate) fn set_pending(&mut self, task: &Task, reason: String, code: Option<ReasonCode>) {
-        let old = &task.status;
-        if old.state == TaskState::Pending && old.reason == reason && old.reason_code == code {
-            return;
-        }
-        let mut status = TaskStatus::new(TaskState::Pending, self.now, reason);
-        status.reason_code = code;
-        if task.status.state == TaskState::Pending {
-            status.at = task.status.at;
-        }
-        self.push(Change::Observe(task.id.clone(), Box::new(status)));
-    }
-
-    pub(crate) fn set_task(&mut self, task: Task) {
-        self.push(Change::SetTask(Arc::new(task)));
     }
 
     /// Returns the start of a rollout phase that begins with this decision.

@@ -36,6 +36,8 @@ pub(super) fn vary(choices: &mut Choices, spec: &mut ServiceSpec, storage: &Stor
         pre_start_of: _, per_replica: _,
         // Neither placement nor updates depend on these.
         routes: _, labels: _, attach: _,
+        // It only changes commands on single containers.
+        is_from_swarm: _,
         // The leader sets it.
         author: _,
     } = spec;

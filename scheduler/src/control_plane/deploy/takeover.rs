@@ -231,6 +231,6 @@ fn restore_anonymous_volumes(
     for run in runs {
         let mut run = Task::clone(&run);
         run.status.anonymous_volumes = true;
-        draft.set_task(run);
+        slot::amend(draft, run);
     }
 }

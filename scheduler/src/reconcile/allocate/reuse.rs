@@ -55,7 +55,7 @@ pub(crate) fn before_start(draft: &mut Draft<'_>, task: &Task) {
             ..Task::clone(task)
         };
         detach_predecessors(draft, &task);
-        draft.set_task(task);
+        slot::amend(draft, task);
     }
 }
 
@@ -105,10 +105,13 @@ pub(super) fn detach_predecessors(draft: &mut Draft<'_>, task: &Task) {
     for old in detached {
         // The task may be dropped before it starts, and the slot must keep the addresses.
         spare::record(draft, &old);
-        draft.set_task(Task {
-            attachments: Vec::new(),
-            ..Task::clone(&old)
-        });
+        slot::amend(
+            draft,
+            Task {
+                attachments: Vec::new(),
+                ..Task::clone(&old)
+            },
+        );
     }
 }
 

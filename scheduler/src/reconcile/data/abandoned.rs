@@ -18,7 +18,7 @@ use wharfie_model::task::{DesiredState, Task, TaskState, TaskStatus};
 use wharfie_model::time::Timestamp;
 
 use super::{anonymous_volumes, awaited, inventory, records};
-use crate::reconcile::{allocate, slot};
+use crate::reconcile::slot;
 use crate::state::{Change, Draft, State};
 
 /// Applies the container names that a node reports, each with the creation time of the container
@@ -48,10 +48,13 @@ pub(crate) fn observe(draft: &mut Draft<'_>, node: &NodeId, found: &BTreeMap<Str
 fn inherit_age(draft: &mut Draft<'_>, name: &str, created_at: Timestamp) {
     let task = slot::named(draft.state(), name).filter(|task| is_adopting(draft.state(), task));
     if let Some(task) = task.cloned() {
-        draft.set_task(Task {
-            container_created_at: created_at,
-            ..Task::clone(&task)
-        });
+        slot::amend(
+            draft,
+            Task {
+                container_created_at: created_at,
+                ..Task::clone(&task)
+            },
+        );
     }
 }
 
@@ -102,18 +105,8 @@ pub(crate) fn is_on_live_node(state: &State, task: &Task) -> bool {
 }
 
 fn relocate(draft: &mut Draft<'_>, last: &Task, node: &NodeId) {
-    allocate::keep_addresses(draft, last);
-    let runs = draft.state().container_tasks(&last.container);
-    let earlier: Vec<_> = runs
-        .filter(|run| run.id != last.id)
-        .map(|run| run.id.clone())
-        .collect();
-    for run in earlier {
-        draft.push(Change::RemoveTask(run));
-    }
     let mut task = Task {
         node: Some(node.clone()),
-        resources: BTreeMap::new(),
         ..last.clone()
     };
     let was_refused = was_refused(draft.state(), last);
@@ -129,7 +122,7 @@ fn relocate(draft: &mut Draft<'_>, last: &Task, node: &NodeId) {
         task.created_at = draft.now;
     }
     task.status.anonymous_volumes = true;
-    draft.set_task(task);
+    slot::relocate(draft, task);
 }
 
 /// Returns whether the container is meant to run, but its node has refused to start it without its

@@ -7,7 +7,7 @@
 //!                    └─ `volume discard` ─► its containers start with no data
 //! ```
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use wharfie_model::copies::Location;
@@ -21,7 +21,7 @@ use wharfie_model::volume::Volume;
 use super::{held_by, host_paths, keeps_anonymous_volumes, records, requirements, standalone};
 use crate::assignment::spec_of;
 use crate::backups::take_back;
-use crate::reconcile::{allocate, own_volumes};
+use crate::reconcile::{own_volumes, slot};
 use crate::state::{Change, Draft, State, is_on_node};
 
 /// Returns the data that only this node has.
@@ -175,16 +175,11 @@ pub(in crate::reconcile) fn forget_unneeded(draft: &mut Draft<'_>) {
 /// Unassigns a container that should run from its node, which lacks its data, so that it is placed
 /// again.
 pub(crate) fn unassign(draft: &mut Draft<'_>, container: &ContainerId, reason: &str) {
-    let runs: Vec<Arc<Task>> = draft.state().container_tasks(container).cloned().collect();
-    let Some((last, earlier)) = runs.split_last() else {
+    let Some(last) = &draft.state().container(container).cloned() else {
         return;
     };
     if last.status.state.is_terminal() || last.desired > DesiredState::Running {
         return;
-    }
-    allocate::keep_addresses(draft, last);
-    for run in earlier {
-        draft.push(Change::RemoveTask(run.id.clone()));
     }
     let service = draft.state().service_of(last);
     let is_fixed = service.is_some_and(|service| {
@@ -193,12 +188,14 @@ pub(crate) fn unassign(draft: &mut Draft<'_>, container: &ContainerId, reason: &
             || keeps_anonymous_volumes(service, last)
     });
     let status = TaskStatus::new(TaskState::New, draft.now, reason);
-    draft.set_task(Task {
-        node: last.node.clone().filter(|_| is_fixed),
-        status: last.status.followed_by(status),
-        resources: BTreeMap::new(),
-        ..Task::clone(last)
-    });
+    slot::relocate(
+        draft,
+        Task {
+            node: last.node.clone().filter(|_| is_fixed),
+            status: last.status.followed_by(status),
+            ..Task::clone(last)
+        },
+    );
 }
 
 /// Returns whether a container is [unassigned](unassign) because its data is lost or on another node.

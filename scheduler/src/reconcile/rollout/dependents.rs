@@ -120,16 +120,17 @@ fn restart_containers(
         .collect();
     // It has been running: it must not stay down for another dependency that is stopped or has failed.
     let waits_for = WaitsFor::UnfailedDependencies;
+    let stop = StopRequest {
+        drain: Some(service.drain_timeout()),
+        ..StopRequest::default()
+    };
     let has_lost_owner = !dependency::shared_with(&service.spec).is_empty();
     if outdated.len() > 1 && !has_lost_owner && !service.is_job() {
         let restart = RollingRestart {
             version: service.version,
             pending: outdated.iter().map(|task| task.slot).collect(),
             restarted: BTreeSet::new(),
-            stop: StopRequest {
-                drain: Some(service.drain_timeout()),
-                ..StopRequest::default()
-            },
+            stop,
             waits_for,
         };
         update(draft, &service.id, |service| {
@@ -138,15 +139,8 @@ fn restart_containers(
         return true;
     }
     for task in &outdated {
-        draft.retire(task, DesiredState::Shutdown, None);
         let reason = format!("restarting, because {replaced} is replaced");
-        slot::rerun(
-            draft,
-            task,
-            DesiredState::Running,
-            RerunCause::User(waits_for),
-            reason,
-        );
+        slot::interrupt(draft, task, &stop, RerunCause::User(waits_for), reason);
     }
     !outdated.is_empty()
 }

@@ -4,18 +4,17 @@ use std::sync::Arc;
 
 use wharfie_model::service::Service;
 use wharfie_model::slot::{Cause, Hold, Slot};
-use wharfie_model::task::{DesiredState, StopRequest, Task, TaskState, WaitsFor};
+use wharfie_model::task::{DesiredState, StopRequest, Task, TaskState, TaskStatus, WaitsFor};
 use wharfie_model::time::Timestamp;
 
 use super::decide::{Action, Held, decide};
 use super::identity::are_passed_on;
 use super::layout::{is_outdated_work, is_wanted};
 use super::roles::{is_owner, is_successor, owner_of, successor_of};
+use super::rows::{change_row, discard_successor};
 use super::runs::{has_ended_or_is_stopping, is_latest_run, is_live, is_serving};
+use super::tasks::{keeping_log, observe, remove, remove_keeping_log, run_again, withdraw};
 use super::view;
-use super::write::{
-    change_row, discard_successor, keeping_log, remove, remove_keeping_log, run_again, withdraw,
-};
 use crate::reconcile::allocate::reuse;
 use crate::reconcile::stop::Dependents;
 use crate::reconcile::{fencing, gate, restart, rollout, volume_copies};
@@ -132,27 +131,37 @@ fn start_created(draft: &mut Draft<'_>, service: &Service, task: &Task) {
     }
 }
 
-/// Starts a container that is prepared, unless a copy or a container on a silent node needs its data. Its deadline
-/// counts from now, however long ago it was created.
+/// Starts a container that is prepared, unless a copy or another container still needs its data. Its deadline counts from
+/// now, however long ago it was created.
 pub(in crate::reconcile) fn start(draft: &mut Draft<'_>, task: &Task) {
     let state = draft.state();
+    let Some(service) = state
+        .service_of(task)
+        .filter(|_| task.desired == DesiredState::Ready)
+    else {
+        return;
+    };
+    let started = Task {
+        desired: DesiredState::Running,
+        ..task.clone()
+    };
     let is_copied = |volume: &String| volume_copies::holds_back(state, task, volume);
-    if task.desired != DesiredState::Ready
-        || state
-            .service_of(task)
-            .is_some_and(|service| gate::is_unmigrated(service, task))
-        || is_on_node(task) && volume_copies::in_progress(state).iter().any(is_copied)
-        || fencing::rival(state, task).is_some()
-    {
+    // Any other container waits for these before it is placed.
+    let must_wait = is_on_node(task)
+        && (volume_copies::in_progress(state).iter().any(is_copied)
+            || is_owner(state, task) && gate::predecessor(state, service, &started).is_some());
+    if must_wait || gate::is_unmigrated(service, task) || fencing::rival(state, task).is_some() {
         return;
     }
     if is_owner(state, task) {
         reuse::before_start(draft, task);
     }
     if task.status.state == TaskState::Ready {
-        let mut status = Box::new(task.status.clone());
-        status.at = draft.now;
-        draft.push(Change::Observe(task.id.clone(), status));
+        let status = TaskStatus {
+            at: draft.now,
+            ..task.status.clone()
+        };
+        observe(draft, &task.id, status);
     }
     draft.desire(task, DesiredState::Running, None);
 }

@@ -1,5 +1,7 @@
 //! Classifies a slot for [`decide`](super::decide).
 
+use std::sync::Arc;
+
 use wharfie_model::service::Service;
 use wharfie_model::slot::{Cause, Hold, Slot};
 use wharfie_model::task::{DesiredState, Task, TaskState};
@@ -8,7 +10,7 @@ use wharfie_model::time::Timestamp;
 use super::decide::{Held, OwnerState, SuccessorState};
 use super::identity::lacks_data;
 use super::layout::is_one_shot;
-use super::roles::{owner_of, successor_of};
+use super::roles::{is_successor, owner_of, successor_of};
 use super::runs::{is_live, is_refused, is_unreported, takes_requests};
 use crate::reconcile::place::Displaced;
 use crate::reconcile::{restart, rollout};
@@ -35,13 +37,13 @@ pub(super) fn owner(state: &State, service: &Service, slot: &Slot) -> OwnerState
             DesiredState::Shutdown | DesiredState::Remove => return OwnerState::Stopping,
         }
     }
-    if state
-        .container_tasks(&owner.container)
-        .any(|run| is_live(run))
-    {
-        OwnerState::Stopping
-    } else if !restart::is_final(state, owner) {
+    // The successor must not start beside an earlier owner either.
+    let is_stopping =
+        |task: &Arc<Task>| task.slot == slot.number && is_live(task) && !is_successor(state, task);
+    if !restart::is_final(state, owner) {
         OwnerState::Restartable
+    } else if slot.successor.is_some() && state.service_tasks(&service.id).any(is_stopping) {
+        OwnerState::Stopping
     } else if owner.status.state == TaskState::Complete && is_one_shot(state, service) {
         OwnerState::Completed
     } else {

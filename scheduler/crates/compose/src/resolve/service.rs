@@ -80,6 +80,7 @@ impl Resolver<'_> {
             pre_start_of: None,
             per_replica: false,
             force_update: 0,
+            is_from_swarm: false,
             author: None,
         }
     }

@@ -1,34 +1,19 @@
-//! Creates, starts, stops and removes containers, and changes the rows of their slots.
+//! Writes the rows of slots: gives containers their roles, and adds and removes holds.
 
 use std::sync::Arc;
 
 use wharfie_model::id::ServiceId;
 use wharfie_model::service::Service;
 use wharfie_model::slot::{Cause, Hold, Slot, Successor};
-use wharfie_model::task::{
-    DesiredState, LastFailure, StopRequest, Task, TaskState, TaskStatus, WaitsFor,
-};
-use wharfie_model::time::Timestamp;
+use wharfie_model::task::{DesiredState, StopRequest, Task, TaskState, WaitsFor};
 
 use super::identity::new_container;
 use super::layout::{is_outdated_work, is_wanted, layout};
 use super::roles::{is_owner, is_successor, may_run_again, owner, successor};
 use super::runs::{has_container_run, has_run, is_live, was_prepared};
-use crate::reconcile::allocate::reuse;
-use crate::reconcile::{data, rollout};
+use super::tasks::{dismiss, orphan, remove_keeping_log, run_again};
+use crate::reconcile::data;
 use crate::state::{Change, Draft, State};
-
-/// Reason for another run of a container.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RerunCause {
-    /// A user requested it.
-    User(WaitsFor),
-    /// The restart policy, with the consecutive failures so far and the end of the backoff.
-    Policy {
-        failures: u32,
-        start_after: Timestamp,
-    },
-}
 
 /// Changes the row of a slot, which is created if necessary.
 pub(super) fn change_row(
@@ -164,6 +149,12 @@ pub(crate) fn transfer(draft: &mut Draft<'_>, container: &Service, service: &Ser
     stop(draft, &service.id, is_stopped.then_some(slot), &[]);
 }
 
+/// Gives up a container on a node that is down, and [replaces](replace_lost) it.
+pub(crate) fn abandon(draft: &mut Draft<'_>, task: &Task, reason: String) {
+    replace_lost(draft, task);
+    orphan(draft, task, reason);
+}
+
 /// Gives a slot a new owner of the same version, because this one is lost with its node. A successor takes
 /// its place instead if the owner was stopping for it, or if the slot's data is lost too.
 pub(crate) fn replace_lost(draft: &mut Draft<'_>, lost: &Task) {
@@ -232,7 +223,7 @@ pub(crate) fn stop(
     }
 }
 
-/// Ends a user's stop of these slots. An exited container still needs [another run](run_again).
+/// Ends a user's stop of these slots. An exited container still needs [another run](super::run_again).
 pub(crate) fn resume(
     draft: &mut Draft<'_>,
     service: &ServiceId,
@@ -283,78 +274,14 @@ pub(crate) fn release_holds(
     }
 }
 
-/// Adds another run of the same container, on the same node and with the same addresses. It starts when the
-/// previous run has ended. Unless it has crashed, a successor is only prepared: its update decides when it starts.
-pub fn rerun(
-    draft: &mut Draft<'_>,
-    before: &Task,
-    desired: DesiredState,
-    cause: RerunCause,
-    reason: impl Into<String>,
-) {
-    let has_ended_by_itself =
-        matches!(before.status.state, TaskState::Failed | TaskState::Complete);
-    let is_crash = has_ended_by_itself && matches!(cause, RerunCause::Policy { .. });
-    let state = draft.state();
-    let owner = state
-        .service_of(before)
-        .and_then(|service| owner(state, service, before.slot));
-    let awaits_its_turn = is_successor(state, before)
-        && owner.is_some_and(|owner| owner.status.state != TaskState::Complete);
-    let desired = if awaits_its_turn && !is_crash {
-        DesiredState::Ready
-    } else {
-        desired
-    };
-    // A restart would imply that the container has run.
-    let was_only_prepared = before.status.state == TaskState::Shutdown && !has_run(before);
-    let (waits_for, failures, restarts, start_after) = match cause {
-        RerunCause::User(waits_for) => (waits_for, 0, 0, Timestamp::EPOCH),
-        RerunCause::Policy {
-            failures,
-            start_after,
-        } => (
-            WaitsFor::UnfailedDependencies,
-            failures,
-            before.restarts + u32::from(!was_only_prepared),
-            start_after,
-        ),
-    };
-    let task = Task {
-        id: draft.task_id(),
-        desired,
-        stop: None,
-        status: (before.status).followed_by(TaskStatus::new(TaskState::New, draft.now, reason)),
-        waits_for,
-        former_ports: before.ports_to_keep(),
-        failures,
-        restarts,
-        stopped_as_unhealthy: None,
-        start_after,
-        created_at: draft.now,
-        ..before.clone()
-    };
-    draft.set_task(task.clone());
-    // This may be the first start of a successor that was stopped while it was only prepared.
-    if desired == DesiredState::Running {
-        reuse::before_start(draft, &task);
-    }
-}
-
-/// Adds the next run of a container at a user's request.
-pub(crate) fn run_again(draft: &mut Draft<'_>, task: &Task, waits_for: WaitsFor, reason: &str) {
-    rerun(
-        draft,
-        task,
-        DesiredState::Running,
-        RerunCause::User(waits_for),
-        reason,
-    );
-}
-
 /// Stops the current run of a container, if there is one, and adds the next. As with a stop, an owner's successor is
 /// discarded.
-pub fn restart(draft: &mut Draft<'_>, task: &Task, request: &StopRequest, waits_for: WaitsFor) {
+pub(crate) fn restart(
+    draft: &mut Draft<'_>,
+    task: &Task,
+    request: &StopRequest,
+    waits_for: WaitsFor,
+) {
     let has_not_started = !task.status.state.is_terminal()
         && (task.desired == DesiredState::Ready || task.status.state < TaskState::Assigned);
     if has_not_started || !may_run_again(draft.state(), task) {
@@ -367,80 +294,4 @@ pub fn restart(draft: &mut Draft<'_>, task: &Task, request: &StopRequest, waits_
     }
     draft.desire(task, DesiredState::Shutdown, Some(request));
     run_again(draft, task, waits_for, "restarted by the user");
-}
-
-/// Returns the stop request for a container that its service continues without. Its log and its
-/// last failure outlive it.
-pub(crate) fn keeping_log(state: &State, task: &Task, request: &StopRequest) -> StopRequest {
-    let failure = state
-        .container_tasks(&task.container)
-        .rev()
-        .find_map(|run| {
-            let Some(reason) = rollout::failure(state, run) else {
-                // A stopped container no longer shows that it was unhealthy.
-                return run.stop.as_ref()?.failure.clone();
-            };
-            Some(Box::new(LastFailure {
-                at: run.status.finished_at.unwrap_or(run.status.at),
-                exit_code: run.status.exit_code,
-                reason,
-            }))
-        });
-    StopRequest {
-        keeps_log: true,
-        failure,
-        ..request.clone()
-    }
-}
-
-/// Drains, stops and removes a container that its service no longer needs.
-pub(crate) fn dismiss(draft: &mut Draft<'_>, service: &Service, task: &Task) {
-    let request = StopRequest {
-        drain: Some(service.drain_timeout()),
-        ..keeping_log(draft.state(), task, &service.dismissal_of(task))
-    };
-    remove(draft, task, &request);
-}
-
-/// Stops and removes a container that its service continues without.
-pub(crate) fn remove_keeping_log(draft: &mut Draft<'_>, task: &Task, request: &StopRequest) {
-    let request = keeping_log(draft.state(), task, request);
-    remove(draft, task, &request);
-}
-
-/// Stops and removes a container, with all its runs.
-pub(crate) fn remove(draft: &mut Draft<'_>, task: &Task, request: &StopRequest) {
-    let runs: Vec<Arc<Task>> = draft
-        .state()
-        .container_tasks(&task.container)
-        .cloned()
-        .collect();
-    for run in runs {
-        draft.desire(&run, DesiredState::Remove, Some(request));
-    }
-}
-
-/// Ends a run that has not reached its node, which therefore will not report its end. The only run of a standalone
-/// container is kept as stopped: the container would vanish with it, and no service would create it again. So is
-/// the only run of an owner with anonymous volumes.
-pub(crate) fn withdraw(draft: &mut Draft<'_>, task: &Task) {
-    let state = draft.state();
-    let service = state
-        .service_of(task)
-        .filter(|service| service.removal.is_none());
-    let is_kept = service.is_some_and(|service| {
-        service.is_standalone()
-            || is_owner(state, task) && data::keeps_anonymous_volumes(service, task)
-    }) && task.desired != DesiredState::Remove
-        && task.node.is_some()
-        && state.container_tasks(&task.container).count() == 1;
-    if !is_kept {
-        return draft.push(Change::RemoveTask(task.id.clone()));
-    }
-    let stopped = TaskStatus::new(TaskState::Shutdown, draft.now, "stopped before it started");
-    draft.set_task(Task {
-        desired: DesiredState::Shutdown,
-        status: task.status.followed_by(stopped),
-        ..task.clone()
-    });
 }
