@@ -2,6 +2,7 @@
 
 use scheduler::control_plane::command::{Command, Force};
 use scheduler::reconcile::data::loss;
+use scheduler::reconcile::fencing;
 use scheduler::state::State;
 use wharfie_model::node::{Availability, NodeState};
 use wharfie_model::service::Service;
@@ -160,8 +161,25 @@ pub(crate) fn remove_lost_nodes(world: &mut World) -> Result<(), String> {
         return Ok(());
     }
     let mut removed = world.removed.iter().copied();
-    if let Some(host) = removed.find(|host| state.nodes.contains_key(&node(*host))) {
+    let Some(host) = removed.find(|host| state.nodes.contains_key(&node(*host))) else {
+        return Ok(());
+    };
+    let id = node(host);
+    let awaits_fence = state
+        .node_tasks(&id)
+        .any(|task| fencing::awaits_fence(state, task));
+    // The refusal of `node rm` tells the administrator to turn the host off, and to confirm that.
+    if !awaits_fence {
         world.send_command(remove_node(host).into());
+    } else if world.hosts[host].is_up {
+        world.crash(host);
+    } else if state.nodes[&id].state() == NodeState::Down {
+        world.send_command(
+            Command::FenceNode {
+                node: id.to_string(),
+            }
+            .into(),
+        );
     }
     Ok(())
 }
