@@ -665,13 +665,15 @@ fn subtract_stranded(
     plan.containers_after = slots(&containers).len();
 }
 
-/// Returns the digest of the definitions that a deployment to this stack starts from.
+/// Returns the digest of what a deployment to this stack starts from: its definitions, and which services are stopped.
 pub fn base(state: &State, stack: &str) -> String {
     let mut digest = Sha256::new();
     for service in state.stack_services(stack) {
         // After `--force-recreate`, two versions differ even if the definition is the same.
         let spec = service.spec.before_autoscaling();
-        let row = (spec, service.version, service.removal.is_some());
+        let is_stopped = service.job.as_ref().is_some_and(|job| job.is_stopped)
+            || !service.is_scheduled() && state.has_stopped_slots(&service.id);
+        let row = (spec, service.version, service.removal.is_some(), is_stopped);
         digest.update(serde_json::to_vec(&row).unwrap_or_default());
     }
     for (name, row) in resources(state, stack) {

@@ -17,6 +17,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use scheduler::control_plane::command::{Dependencies, DeployOptions};
 use scheduler::control_plane::history;
+use scheduler::plan;
 use scheduler::reconcile::rollout::exited;
 use scheduler::state::State;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -62,6 +63,12 @@ pub async fn run(manager: ManagerHandle, puller: Arc<Puller>, deploy: Deployer) 
                 continue;
             }
             *next = now + interval;
+            // An earlier service of this round may have been deployed.
+            let state = manager.state();
+            let Some((service, _)) = following(&state).find(|(known, _)| known.id == service.id)
+            else {
+                continue;
+            };
             if let Err(reason) = follow(&deploy, &puller, &state, service).await {
                 let image = &service.spec.container.image;
                 warn!(%service, %image, "cannot follow the image: {reason}");
@@ -160,6 +167,8 @@ async fn follow(
         services: services.into_iter().collect(),
         dependencies: Dependencies::Ignore,
         pins,
+        // A command that has run while the registry was asked must not be undone.
+        planned_base: Some(plan::base(state, stack)),
         by: format!("new image {}", container.image),
         ..DeployOptions::default()
     };

@@ -225,6 +225,33 @@ fn a_plan_is_applied_only_to_the_state_that_it_was_made_for() {
     assert_eq!(images(&world), "web=v2");
 }
 
+/// `follow` reads the state, waits for a registry, and then deploys.
+#[test]
+fn a_deployment_with_a_base_does_not_undo_a_stop_or_a_removal() {
+    let stop = Command::StopServices {
+        stack: "shop".into(),
+        services: Vec::new(),
+        grace_seconds: None,
+    };
+    let down = Command::RemoveStack {
+        stack: "shop".into(),
+        services: Vec::new(),
+        volumes: crate::control_plane::command::Volumes::Keep,
+        grace_seconds: None,
+    };
+    for command in [stop, down] {
+        let mut world = deployed(&["web v1"]);
+        let options = DeployOptions {
+            planned_base: Some(crate::plan::base(world.plane.state(), "shop")),
+            ..DeployOptions::default()
+        };
+        world.command(command).unwrap();
+        world.settle();
+        let refused = world.up_with("web v2", options);
+        assert!(matches!(refused, Err(CommandError::PlanOutdated { .. })));
+    }
+}
+
 #[test]
 fn a_rollback_keeps_the_number_of_containers_and_is_not_undone_by_the_next() {
     let mut world = World::new();

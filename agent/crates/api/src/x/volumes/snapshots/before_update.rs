@@ -6,6 +6,7 @@ use std::sync::Arc;
 use scheduler::backups::before_update;
 use scheduler::control_plane::command::{Command, DeployOptions};
 use scheduler::reconcile::volume_copies;
+use tracing::warn;
 use wharfie_api_types::x::snapshot::{
     DataRollback, DataRollbackRequest, Destination, RestoredVolume, Source,
 };
@@ -16,7 +17,7 @@ use wharfie_model::stack::Stack;
 use super::fetch::Fetched;
 use super::{node_name, refusal, take};
 use crate::error::EngineError;
-use crate::x::delivery::rollback;
+use crate::x::delivery::{deployment, rollback};
 use crate::{Context, proxy};
 
 /// Returns the way in which a followed image is deployed.
@@ -24,6 +25,9 @@ pub fn deployer(context: Arc<Context>) -> Deployer {
     Box::new(move |stack, mut options| {
         let context = context.clone();
         let deployed = async move {
+            for warning in Box::pin(deployment::prefetch(&context, &stack, &options)).await? {
+                warn!(stack = stack.name, "{warning}");
+            }
             options.snapshots = take(&context, &stack, &options).await?;
             context.command(Command::Deploy { stack, options }).await
         };
