@@ -1,13 +1,13 @@
 //! Decides which changes bring the actual state to the desired state.
 //!
 //! ```text
-//! nodes ─► rebalance ─► schedule ─► copies ─► autoscale ─► services ─► reschedule ─► canary ─► rollout ─► restart ─► stop ─► gate ─► allocate ─► place ─► evaluate ─► reap ─► handover ─┐
-//!   ▲                                                                                                                                                                                    │
-//!   └───────────────────────────────────────────────────────────────────────────────────── until nothing changes ────────────────────────────────────────────────────────────────────────┘
+//! nodes ─► rebalance ─► schedule ─► copies ─► autoscale ─► services ─► reschedule ─► canary ─► rollout ─► restart ─► stop ─┐
+//!   ▲                                                                                                                      │
+//!   └─ until nothing changes ─ handover ◄─ reap ◄─ evaluate ◄─ place ◄─ allocate ◄─ gate ◄─ slot ◄─────────────────────────┘
 //! ```
 //!
 //! Each pass adds one kind of change to the draft left by the previous passes. Passes are
-//! stateless: their progress is derived from the tasks, so a new leader continues exactly where the
+//! stateless: their progress is derived from the slots and their tasks, so a new leader continues exactly where the
 //! last one stopped.
 
 pub mod allocate;
