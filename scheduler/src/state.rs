@@ -43,7 +43,7 @@ use wharfie_model::service::{Service, ServiceSpec};
 use wharfie_model::slot::{Hold, Slot};
 use wharfie_model::source::Source;
 use wharfie_model::stack::StackRecord;
-use wharfie_model::task::{Task, TaskState, TaskStatus};
+use wharfie_model::task::{DesiredState, Task, TaskState, TaskStatus};
 use wharfie_model::task_history::TaskHistory;
 use wharfie_model::time::Timestamp;
 use wharfie_model::ui_access::UiAccess;
@@ -370,6 +370,26 @@ impl State {
         }
         self.tasks_created = created;
         self
+    }
+
+    /// Like [`State::indexed`], for a worker's view of its own tasks. An assignment has no roles, so the newest container
+    /// of each slot counts as its owner.
+    #[must_use]
+    pub fn with_newest_owners(mut self) -> Self {
+        for task in self
+            .tasks
+            .values()
+            .filter(|task| task.desired != DesiredState::Remove)
+        {
+            let row = Slot {
+                owner: Some(task.container.clone()),
+                ..Slot::new(task.service.clone(), task.slot)
+            };
+            self.slots
+                .get_or_default(&task.service)
+                .insert(task.slot, Arc::new(row));
+        }
+        self.indexed()
     }
 
     /// Shares ids between parsed rows and the tables, to save memory.

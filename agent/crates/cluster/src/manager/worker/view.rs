@@ -96,7 +96,7 @@ fn build(node: &Arc<Node>, assignment: &Assignment, statuses: &Statuses) -> Stat
         let status = statuses.get(&assigned.id).cloned();
         (assigned.id.clone(), task(assigned, node, status))
     }));
-    state.indexed()
+    state.with_newest_owners()
 }
 
 /// Compose's label on everything that belongs to a stack.
