@@ -626,12 +626,14 @@ fn replace(draft: &mut Draft<'_>, service: &Service, slot: &Slot) {
     let starts_now = is_alone
         || is_start_first && slot.still_serves()
         || slot::is_superseded_migration(state, service, owner);
-    // The owner need not start once more, only to be replaced.
+    // An owner that cannot start now need not start later, only to be replaced.
+    let loses_network = owner.attachments.iter().any(|attachment| {
+        let network = state.networks.get(&attachment.network);
+        network.is_some_and(|network| network.successor.is_some())
+    });
     let is_between_runs = owner.desired == DesiredState::Running
         && !is_on_node(owner)
-        && (cause == Cause::Move
-            || slot::is_refused(owner)
-            || owner.restarts == 0 && slot::has_container_run(state, owner));
+        && (cause == Cause::Move || slot::is_refused(owner) || loses_network);
     let replaces = (cause == Cause::Update).then_some(&**owner);
     let node = owner.node.as_ref().filter(|_| service.is_on_each_node());
     let mut new = slot::new_container(draft, service, slot.number, replaces, node);
