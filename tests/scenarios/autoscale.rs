@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::support::cluster::{Cluster, secs};
 use crate::support::{Host, eventually};
+use crate::swarm::docker;
 
 /// A server that echoes uploads, and accepts protocol upgrades. The file `delay` has the seconds
 /// before it listens.
@@ -96,6 +97,10 @@ fn a_service_sleeps_wakes_and_grows_with_its_requests() {
     let refused = host.compose("app", &file, "scale web=3").fails_with(1);
     refused.says("autoscaled from 0 to 2 replicas");
     drop((first, others));
+    await_why(&host, "web: asleep");
+
+    docker(&host, "service update --detach --env-add RELEASE=2 app_web").succeeds();
+    docker(&host, "service inspect app_web").says("RELEASE=2");
     await_why(&host, "web: asleep");
 
     host.wharfie("-p app stop").succeeds();

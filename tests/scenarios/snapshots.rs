@@ -163,6 +163,8 @@ fn a_lost_host_is_replaced_from_its_snapshot_and_keeps_its_newer_data() {
     let host = cluster.host(0);
     host.wharfie("-p app plan --without node1")
         .says("would be lost");
+    let hostname = || host.exec("app", "db", "hostname").succeeds().stdout;
+    let before = hostname();
     cluster.isolate(1);
     wait_for(
         host,
@@ -174,6 +176,10 @@ fn a_lost_host_is_replaced_from_its_snapshot_and_keeps_its_newer_data() {
         host.wharfie(words).says("app_data went back to a snapshot");
     }
     wait_for(host, WORD, "saved");
+    assert_eq!(hostname(), before);
+    host.wharfie(&format!("container inspect {}", before.trim()))
+        .succeeds()
+        .says("app-db-1");
     cluster.heal();
     let aside = host
         .wharfie("volume ls -q -f label=wharfie.set-aside-from=app_data")
