@@ -892,10 +892,9 @@ fn dispatch(draft: &mut Draft<'_>, command: Command) -> Result<Reply, CommandErr
             by,
             with_data,
         } => {
-            let last_task = draft.phase_start().tasks_before;
             let reply = history::roll_back(draft, &stack, &services, to, &by)?;
             if with_data {
-                crate::backups::before_update::retire_undone_versions(draft, &stack, last_task);
+                crate::backups::before_update::retire_undone_versions(draft, &stack);
             }
             Ok(reply)
         }

@@ -217,14 +217,19 @@ fn check_complete(after: &State, undone: &Deployment) -> Result<(), CommandError
 }
 
 /// Leaves the services of a stack no way back to the versions whose data has been discarded.
-pub(crate) fn retire_undone_versions(draft: &mut Draft<'_>, stack: &str, last_task: u64) {
+pub(crate) fn retire_undone_versions(draft: &mut Draft<'_>, stack: &str) {
     let changing = draft
         .state()
         .stack_services(stack)
         .filter(|it| !it.rollout.is_finished());
     for mut service in Vec::from_iter(changing.cloned()) {
-        let rollout = &mut Arc::make_mut(&mut service).rollout;
-        (rollout.previous, rollout.data_restored_after) = (None, Some(last_task));
+        let row = Arc::make_mut(&mut service);
+        row.rollout.previous = None;
+        let undone = row
+            .versions
+            .keys()
+            .filter(|version| **version != row.version);
+        row.rollout.barred_versions.extend(undone);
         draft.push(Change::SetService(service));
     }
 }

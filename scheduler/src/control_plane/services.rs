@@ -716,11 +716,14 @@ pub(super) fn remove_task(
     };
     let state = draft.state();
     let service = state.service_of(task).cloned();
-    let successor = service
-        .as_ref()
-        .and_then(|service| slot::successor(state, service, task.slot));
-    let has_other =
-        !slot::is_owner(state, task) || successor.is_some_and(|successor| is_up(successor));
+    let has_other = service.as_ref().is_some_and(|service| {
+        let owner = slot::owner(state, service, task.slot);
+        let successor = slot::successor(state, service, task.slot).filter(|new| is_up(new));
+        owner
+            .into_iter()
+            .chain(successor)
+            .any(|other| other.container != task.container)
+    });
     // The container of a former run will not be replaced anyway.
     let is_former = |service: &Service| {
         service.is_scheduled() && !slot::is_wanted(draft.state(), service, task.slot)

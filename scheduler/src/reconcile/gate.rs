@@ -36,7 +36,8 @@ use crate::state::{Draft, State, is_on_node};
 /// Maximum length of a dependency chain that is searched for a failure.
 const MAX_DEPENDENCY_DEPTH: usize = 16;
 
-const UNMIGRATED: &str = "its version was superseded before its dependencies had completed";
+const BARRED: &str =
+    "its version was superseded before its dependencies had completed, or its data was rolled back";
 
 /// The result of evaluating a service's start conditions.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -126,8 +127,8 @@ pub(super) fn pass(draft: &mut Draft<'_>) -> Vec<Arc<Task>> {
             );
             continue;
         }
-        if is_unmigrated(&service, &task) {
-            slot::wait(draft, &task, UNMIGRATED, None);
+        if service.bars(&task) {
+            slot::wait(draft, &task, BARRED, None);
             continue;
         }
         if is_exempt(draft.state(), &task) {
@@ -230,11 +231,6 @@ fn is_exempt(state: &State, task: &Task) -> bool {
     task.waits_for == WaitsFor::Nothing || state.is_stopped(&task.service, task.slot)
 }
 
-/// Returns whether a container must never start, because the migrations of its version never ran.
-pub(super) fn is_unmigrated(service: &Service, task: &Task) -> bool {
-    task.version != service.version && service.rollout.unmigrated_versions.contains(&task.version)
-}
-
 /// Returns the worst result across all of a service's dependencies.
 pub fn gate(state: &State, service: &Service) -> Gate {
     gate_with(state, service, Needs::ALL)
@@ -302,8 +298,8 @@ pub(super) fn lasting_failure(state: &State, service: &Service) -> Option<String
 
 /// Returns the result for one task, which may ignore some or all of the dependencies.
 pub(crate) fn gate_of_task(state: &State, service: &Service, task: &Task) -> Gate {
-    if is_unmigrated(service, task) {
-        return Gate::Failed(UNMIGRATED.to_owned());
+    if service.bars(task) {
+        return Gate::Failed(BARRED.to_owned());
     }
     let conditions = gate_with(state, service, Needs::of(state, service, task));
     match task.waits_for {

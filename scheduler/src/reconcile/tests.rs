@@ -27,6 +27,7 @@ mod sequences;
 mod sick_nodes;
 mod silent_nodes;
 mod steps;
+mod successors;
 mod superseded_updates;
 mod volume_copies;
 

@@ -67,9 +67,6 @@ pub struct Rollout {
     /// this determines which tasks are older.
     #[serde(default)]
     pub tasks_before: u64,
-    /// The number of the last task before a rollback of the stack's data. No failed update falls back on such a task.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub data_restored_after: Option<u64>,
     pub ended_at: Option<Timestamp>,
     /// The version that a rollback returns to: the last completed version before the current one,
     /// or otherwise an older version that has served. Its spec is among the service's versions.
@@ -124,10 +121,10 @@ pub struct Rollout {
     /// migrations again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deployed_version: Option<u64>,
-    /// Versions that were superseded before their migrations or `pre_start` steps had completed. Their
-    /// containers never start.
+    /// Earlier versions whose containers never start, because the data does not suit them: they were superseded before
+    /// their migrations had completed, or a rollback has discarded their data.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub unmigrated_versions: BTreeSet<u64>,
+    pub barred_versions: BTreeSet<u64>,
     /// The runs that have passed their monitoring period and cannot leave their nodes. They still
     /// count as updated if their node stops responding.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]

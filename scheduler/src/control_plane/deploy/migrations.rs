@@ -89,7 +89,7 @@ pub(in crate::control_plane) fn has_paused_update(state: &State, service: &Servi
 /// Keeps a version that is being superseded from starting without its migrations, whose definitions
 /// the deployment replaces. `before` is the state before the deployment.
 pub(super) fn supersede(draft: &mut Draft<'_>, before: &State, service: &mut Service) {
-    let versions = &mut service.rollout.unmigrated_versions;
+    let versions = &mut service.rollout.barred_versions;
     versions.retain(|version| service.versions.contains_key(version));
     let Some(old) = (before.service(&service.id)).filter(|old| are_pending(before, old)) else {
         return;

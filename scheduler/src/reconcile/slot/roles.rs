@@ -67,7 +67,10 @@ pub(crate) fn is_successor(state: &State, task: &Task) -> bool {
 /// Returns whether another run may follow this one: it is the latest run of the successor, or of an owner that is
 /// not making way for it.
 pub(crate) fn may_run_again(state: &State, task: &Task) -> bool {
-    let Some(slot) = state.slot(&task.service, task.slot) else {
+    let is_barred = state
+        .service_of(task)
+        .is_none_or(|service| service.bars(task));
+    let Some(slot) = state.slot(&task.service, task.slot).filter(|_| !is_barred) else {
         return false;
     };
     let owner = owner_of(state, slot).filter(|_| !slot.holds.contains(&Hold::Successor));
@@ -79,14 +82,15 @@ pub(crate) fn may_run_again(state: &State, task: &Task) -> bool {
 }
 
 /// Returns the container that a service-wide command applies to: the owner, unless that is a
-/// [superseded migration](is_superseded_migration).
+/// [superseded migration](is_superseded_migration), or its version is barred.
 pub(crate) fn for_command<'a>(
     state: &'a State,
     service: &Service,
     slot: u32,
 ) -> Option<&'a Arc<Task>> {
     let owner = owner(state, service, slot);
-    let owner = owner.filter(|owner| !is_superseded_migration(state, service, owner));
+    let owner = owner
+        .filter(|owner| !is_superseded_migration(state, service, owner) && !service.bars(owner));
     owner.or_else(|| successor(state, service, slot))
 }
 
@@ -110,16 +114,15 @@ pub fn named<'a>(state: &'a State, name: &str) -> Option<&'a Arc<Task>> {
     owner.filter(|task| task.name == name).or(Some(newest))
 }
 
-/// Returns the container that has inherited this host name and has been started last. Programs look themselves up by
-/// their host name, which is normally their container's short ID.
+/// Returns the container that has inherited this host name, unless the one whose short ID it is still runs. Programs
+/// look themselves up by their host name.
 pub fn with_inherited_hostname<'a>(state: &'a State, name: &str) -> Option<&'a Arc<Task>> {
-    let mut newest_first = state.tasks.values().rev();
-    let heir = newest_first.find(|task| {
-        task.inherited_hostname.as_deref() == Some(name)
-            && task.desired == DesiredState::Running
-            && is_live(task)
+    let live = || state.tasks.values().filter(|task| is_live(task));
+    let heir = live().rfind(|task| {
+        task.inherited_hostname.as_deref() == Some(name) && task.desired == DesiredState::Running
     })?;
-    state.container(&heir.container)
+    let is_taken = live().any(|task| task.container.short() == name);
+    state.container(&heir.container).filter(|_| !is_taken)
 }
 
 /// Returns the container whose namespaces or volumes another one shares, by its name, its id, or an

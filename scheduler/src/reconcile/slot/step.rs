@@ -150,7 +150,7 @@ pub(in crate::reconcile) fn start(draft: &mut Draft<'_>, task: &Task) {
     let must_wait = is_on_node(task)
         && (volume_copies::in_progress(state).iter().any(is_copied)
             || is_owner(state, task) && gate::predecessor(state, service, &started).is_some());
-    if must_wait || gate::is_unmigrated(service, task) || fencing::rival(state, task).is_some() {
+    if must_wait || service.bars(task) || fencing::rival(state, task).is_some() {
         return;
     }
     if is_owner(state, task) {
@@ -217,6 +217,7 @@ fn resume(draft: &mut Draft<'_>, service: &Service, slot: &Slot, owner: Option<&
     let was_stopped = |owner: &&Task| {
         has_ended_or_is_stopping(owner)
             && !matches!(owner.status.state, TaskState::Failed | TaskState::Complete)
+            && !service.bars(owner)
             && !is_outdated_work(draft.state(), service, owner)
     };
     if let Some(owner) = owner.filter(was_stopped) {

@@ -91,7 +91,9 @@ pub(super) fn successor(
 fn is_unwanted(state: &State, service: &Service, slot: &Slot, new: &Task, cause: Cause) -> bool {
     let owner = owner_of(state, slot);
     let is_stopped = held(slot) == Held::ByUser
-        && (cause != Cause::Create || new.desired == DesiredState::Running);
+        && (cause != Cause::Create
+            || new.desired == DesiredState::Running
+            || slot.holds.contains(&Hold::Removed));
     let is_outdated = match cause {
         Cause::Update | Cause::Create => {
             new.version != service.version && !serves_alone(state, service, slot)

@@ -1,6 +1,6 @@
 //! A slot keeps its identity on every path that replaces its container.
 
-use super::fleet::Fleet;
+use super::fleet::{Fate, Fleet};
 use crate::assignment::{filled_container, spec_of};
 use crate::control_plane::command::{Command, Force};
 use crate::reconcile::slot;
@@ -50,4 +50,15 @@ fn a_slot_keeps_its_host_name_if_its_node_is_lost() {
         .unwrap();
     fleet.settle();
     assert_eq!(hostname(&fleet), before);
+}
+
+#[test]
+fn a_short_id_names_its_own_container_for_as_long_as_that_runs() {
+    let mut fleet = Fleet::new("n1");
+    fleet.fates.insert("v2".into(), Fate::Hangs);
+    fleet.up("db v1 volume data start-first");
+    let name = hostname(&fleet);
+    fleet.up("db v2 volume data start-first");
+    assert_eq!(fleet.task("v2").inherited_hostname.as_deref(), Some(&*name));
+    assert_eq!(slot::with_inherited_hostname(&fleet.state, &name), None);
 }

@@ -69,6 +69,11 @@ impl Service {
         }
     }
 
+    /// Returns whether a container has one of the [barred versions](crate::rollout::Rollout::barred_versions).
+    pub fn bars(&self, task: &Task) -> bool {
+        task.version != self.version && self.rollout.barred_versions.contains(&task.version)
+    }
+
     /// Returns the pending canaries that the update must still wait for.
     pub fn open_canary(&self) -> Option<&Canary> {
         let is_open = matches!(
