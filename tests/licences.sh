@@ -9,12 +9,12 @@ with open("deny.toml", "rb") as file:
     allowed = set(tomllib.load(file)["licenses"]["allow"])
 
 def is_allowed(expression):
-    """Evaluates an SPDX expression, in which OR binds weaker than AND."""
+    """Evaluates an SPDX expression, in which OR binds weaker than AND, and + means or later."""
     text = expression.replace("/", " OR ")
     terms = re.findall(r"\(|\)|(?:(?!\b(?:AND|OR)\b)[^()])+|AND|OR", text)
     words = {"AND": "and", "OR": "or", "(": "(", ")": ")"}
     terms = [term.strip() for term in terms if term.strip()]
-    return eval(" ".join(words.get(term) or str(term in allowed) for term in terms))
+    return eval(" ".join(words.get(term) or str(term.removesuffix("+") in allowed) for term in terms))
 
 refused = [
     "{name} {version}: {license}".format(**package)
