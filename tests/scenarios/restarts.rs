@@ -196,13 +196,14 @@ fn start_and_restart_return_when_a_sidecar_is_in_the_new_namespace() {
 #[test]
 fn a_container_does_not_run_again_if_the_exec_root_is_lost_without_a_reboot() {
     let mut cluster = Cluster::of(1, 0);
-    let file = service("sleep 1000", "no");
-    cluster.host(0).compose("app", &file, "up -d").succeeds();
+    // In a cluster, a service would come back.
+    let run = "container run -d --name app-web-1 busybox:1.35 sleep 1000";
+    cluster.host(0).wharfie(run).succeeds();
     // A test host keeps the machine's boot ID.
     cluster.power_off(0);
     cluster.power_on(0);
     becomes(cluster.host(0), "the container has exited", |it| {
         it["State"]["Status"] == "exited" && it["State"]["ExitCode"] == 255
     });
-    cluster.host(0).wharfie("-p app down -t 0").succeeds();
+    cluster.host(0).wharfie("container rm app-web-1").succeeds();
 }
