@@ -8,6 +8,7 @@ use hyper::{Method, StatusCode};
 use wharfie_api_types::docker::IdResponse;
 use wharfie_api_types::docker::config::CommandLine;
 use wharfie_api_types::docker::exec::{ExecCreate, ExecInspect, ExecStart};
+use wharfie_api_types::docker::inspect::ContainerInspect;
 use wharfie_client::Client;
 use wharfie_model::notation::variable;
 use wharfie_output as output;
@@ -87,12 +88,17 @@ impl Args {
         {
             Err(error) if container.is_paused() => return Err(error.into()),
             Err(error) if error.status() == Some(StatusCode::CONFLICT.as_u16()) => {
+                // A backup may have paused a container that is listed as running.
+                let path = format!("/containers/{}/json", container.name());
+                let details = client.get_optional::<ContainerInspect>(&path).await?;
+                if details.is_some_and(|details| details.state.running) {
+                    return Err(exec_error(error));
+                }
                 let service = &self.target.name;
                 return Err(CliError::new(format!(
                     "service \"{service}\" is not running"
                 )));
             }
-
             created => created.map_err(exec_error)?,
         };
         if self.detach {
