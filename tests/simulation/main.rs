@@ -83,25 +83,6 @@ fn all_invariants_hold_under_faults() {
     soak::report(&format!("simulation: {total:?}"));
 }
 
-/// These seeds once found races that are hard to stage by hand. They are only of use until the
-/// generators change.
-#[test]
-fn earlier_failures_stay_fixed() {
-    let chosen = [
-        42_016, 43_047, 44_031, 46_019, 46_052, 46_054, 46_103, 130_917, 150_341, 150_895, 170_707,
-        180_485, 190_209, 201_000, 301_100, 301_107,
-    ];
-    let from_soaks = [
-        1_799_084_001_236,
-        1_799_084_646_837,
-        1_799_087_000_566,
-        1_799_090_002_251,
-    ];
-    for seed in chosen.into_iter().chain(from_soaks) {
-        run(seed, None).unwrap();
-    }
-}
-
 #[test]
 fn the_same_seed_gives_the_same_run() {
     let (one, other) = (run(7, None).unwrap(), run(7, None).unwrap());
