@@ -384,7 +384,7 @@ pub(super) fn rerun_ended(draft: &mut Draft<'_>, service: &Service, scope: Rerun
     };
     let is_irreplaceable = |task: &Task| {
         let successor = slot::successor(draft.state(), service, task.slot);
-        successor.is_some_and(|new| slot::is_refused(new))
+        successor.is_some_and(|new| new.version == service.version && slot::is_refused(new))
             && !slot::runs_once(draft.state(), service)
     };
     let runs_completed = || {
