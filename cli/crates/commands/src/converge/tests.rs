@@ -1,5 +1,5 @@
-use scheduler::reconcile::place::unschedulable::Unschedulable;
 use scheduler::status::RolloutStatus;
+use wharfie_model::reason::ReasonCode;
 use wharfie_model::time::Timestamp;
 
 use super::*;
@@ -247,8 +247,6 @@ fn no_command_waits_for_a_kept_container_that_keeps_restarting() {
 #[test]
 fn up_waits_for_the_copy_of_a_volume() {
     let mut stack = parse_stack("db:pending/progressing");
-    let volume = "shop_data".to_owned();
-    stack.services[0].containers[0].reason =
-        Unschedulable::VolumeBeingCopied { volume }.to_string();
+    stack.services[0].containers[0].reason_code = Some(ReasonCode::VolumeBeingCopied);
     assert_eq!(unplaced_services(&stack, &[]), [""; 0]);
 }

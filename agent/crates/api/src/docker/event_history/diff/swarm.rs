@@ -193,7 +193,9 @@ mod tests {
         service.stack = Some("shop".to_owned());
         Arc::make_mut(&mut service.spec).mode = ServiceMode::Replicated { replicas };
         service.rollout.phase = phase;
-        service.rollout.reason = RolloutReason::Failure(reason.to_owned());
+        if !reason.is_empty() {
+            service.rollout.reason = RolloutReason::Failure(reason.to_owned());
+        }
         vec![Change::SetService(Arc::new(service))]
     }
 

@@ -20,7 +20,7 @@ fn state() -> State {
     };
     let disk = json!({
         "spec": { "name": "disk", "driver": "local", "driver_opts": { "type": "tmpfs" } },
-        "stack": null, "node": null, "removing": false, "created_at": 0,
+        "stack": null, "copies": {}, "removing": false, "created_at": 0,
     });
     let disk = Change::SetVolume(Arc::new(serde_json::from_value(disk).unwrap()));
     let mut state = State::default();
