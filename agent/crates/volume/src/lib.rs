@@ -308,12 +308,12 @@ impl Volumes {
 
     async fn mount(&self, name: &str, subpath: Option<&str>) -> Result<PathBuf, VolumeError> {
         let subpath = subpath.map(str::to_owned);
-        *self.data_lock(name).await.lock().await += 1;
-        self.with_data(name, move |volumes, name| {
+        self.with_attachments(name, move |volumes, name, attachments| {
             let stored = {
                 let _lock = volumes.change_lock.blocking_lock();
                 volumes.read_or_restore(name)?
             };
+            *attachments += 1;
             let data = volumes.data_path(name);
             if let Some(driver) = stored.spec.plugin() {
                 volumes.mount_with_plugin(&stored.spec, driver)?;
@@ -457,14 +457,20 @@ impl Volumes {
         name: &str,
         work: impl FnOnce(&Self, &str) -> Result<T, VolumeError> + Send + 'static,
     ) -> Result<T, VolumeError> {
+        self.with_attachments(name, |volumes, name, _| work(volumes, name))
+            .await
+    }
+
+    /// Like [`Self::with_data`], with the count of the [`DataLock`].
+    async fn with_attachments<T: Send + 'static>(
+        &self,
+        name: &str,
+        work: impl FnOnce(&Self, &str, &mut u64) -> Result<T, VolumeError> + Send + 'static,
+    ) -> Result<T, VolumeError> {
         let (volumes, name) = (self.clone(), checked(name)?.to_owned());
-        let lock = self.data_lock(&name).await.lock_owned().await;
-        blocking(move || {
-            // The work continues if its caller is canceled.
-            let _lock = lock;
-            work(&volumes, &name)
-        })
-        .await
+        let mut lock = self.data_lock(&name).await.lock_owned().await;
+        // The work keeps the lock, and continues if its caller is canceled.
+        blocking(move || work(&volumes, &name, &mut lock)).await
     }
 
     async fn data_lock(&self, name: &str) -> Arc<DataLock> {

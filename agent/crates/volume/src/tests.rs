@@ -576,6 +576,19 @@ fn a_copy_never_replaces_data_that_a_container_has_started_with() {
     });
 }
 
+/// A snapshot can reach a node after the volume has left it, and while the volume is coming back.
+#[test]
+fn a_request_for_a_missing_volume_does_not_fail_its_arrival() {
+    in_namespace(|root| async move {
+        let volumes = Volumes::open(&root).unwrap();
+        let unused = volumes.unused("data").await.unwrap();
+        let staged = volumes.stage().await.unwrap();
+        let late = volumes.attach_for_reading("data").await;
+        assert!(matches!(late, Err(VolumeError::NotFound { .. })));
+        staged.replace(unused, NOW).await.unwrap();
+    });
+}
+
 #[test]
 fn a_copy_replaces_the_data_when_it_is_complete_and_is_deleted_otherwise() {
     in_namespace(|root| async move {
