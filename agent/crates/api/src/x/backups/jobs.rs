@@ -60,6 +60,11 @@ impl Job {
             ),
             Ok(Outcome::Event(event)) => (event, Ok(None)),
             Ok(Outcome::Recorded) => return Ok(None),
+            Err(_) if let Some(name) = self.moved_volume(&state, &context.state()) => {
+                // Nothing is wrong with the backups, and the snapshot is still due.
+                let text = format!("volume {name} was moved during the snapshot: try again");
+                return Err(EngineError::Conflict(text));
+            }
             Err(error) => (BackupEvent::Failed(step, error.to_string()), Err(error)),
         };
         let contents = backups::series(&state, &names);
@@ -71,6 +76,17 @@ impl Job {
             })
             .await?;
         result
+    }
+
+    /// Returns a volume of a snapshot that has left its node since the job began.
+    fn moved_volume(&self, before: &State, after: &State) -> Option<&String> {
+        let Self::Snapshot(names) = self else {
+            return None;
+        };
+        let node = |state: &State, name: &String| state.volumes.get(name)?.node().cloned();
+        names.iter().find(|name| {
+            node(after, name).is_some_and(|now| node(before, name).is_some_and(|was| was != now))
+        })
     }
 
     async fn work(
