@@ -693,13 +693,20 @@ pub(crate) fn eventually<T>(what: &str, check: impl FnMut() -> Result<T, String>
 }
 
 /// Retries until the check succeeds or the deadline has passed, and returns the last result.
+///
+/// Most checks start a process. The pauses grow with the time waited, so that a test that waits for a
+/// timer leaves the processors to the others.
 pub(crate) fn try_until<T>(
     deadline: Instant,
     mut check: impl FnMut() -> Result<T, String>,
 ) -> Result<T, String> {
+    let start = Instant::now();
     loop {
         match check() {
-            Err(_) if Instant::now() < deadline => std::thread::sleep(Duration::from_millis(20)),
+            Err(_) if Instant::now() < deadline => {
+                let [shortest, longest] = [20, 500].map(Duration::from_millis);
+                std::thread::sleep((start.elapsed() / 4).clamp(shortest, longest));
+            }
             decided => return decided,
         }
     }
