@@ -24,9 +24,15 @@ pub(crate) fn leaves_only_the_default_network(host: &Host) {
         if parts.iter().any(|part| left.contains(part)) {
             return Err(left);
         }
-        Ok(())
+        // The list follows the node's report that it has removed the files.
+        match container(host, "ls -a --format {{.Names}}")
+            .succeeds()
+            .stdout
+        {
+            listed if listed.is_empty() => Ok(()),
+            listed => Err(listed),
+        }
     });
-    assert_eq!(container(host, "ls -aq").succeeds().stdout, "");
 }
 
 #[test]

@@ -219,8 +219,14 @@ fn wharfie_services_and_docker_services_are_the_same() {
 
     // A change through the docker command preserves settings that only the file can express.
     docker(&host, "service update --env-add A=1 --force app_web").succeeds();
-    let web = host.inspect("app-web-1");
-    assert!(web["Config"]["Env"].to_string().contains("A=1"));
+    // The docker command returns once the new task runs, which can be before it has taken over the name.
+    let web = eventually("the new container has the name", || {
+        let web = host.inspect("app-web-1");
+        match web["Config"]["Env"].to_string() {
+            variables if variables.contains("A=1") => Ok(web),
+            variables => Err(variables),
+        }
+    });
     let port = &web["HostConfig"]["PortBindings"]["80/tcp"][0];
     assert_eq!(
         (&port["HostIp"], &port["HostPort"]),
