@@ -115,17 +115,17 @@ fn check_detected(sabotage: Sabotage, first_seed: u64, expected: &str) {
 
 #[test]
 fn detects_a_disk_that_confirms_writes_too_early() {
-    check_detected(Sabotage::ConfirmWritesEarly, 5, "second ");
+    check_detected(Sabotage::ConfirmWritesEarly, 17, "second ");
 }
 
 #[test]
 fn detects_a_command_that_is_executed_twice() {
-    check_detected(Sabotage::NewIdForEachAttempt, 17, "was executed twice");
+    check_detected(Sabotage::NewIdForEachAttempt, 39, "was executed twice");
 }
 
 #[test]
 fn detects_a_node_that_accepts_stale_assignments() {
-    check_detected(Sabotage::AcceptOldAssignments, 0, "went back from");
+    check_detected(Sabotage::AcceptOldAssignments, 2, "went back from");
 }
 
 #[test]
@@ -144,7 +144,7 @@ fn detects_a_container_that_is_stopped_while_others_connect_to_it() {
 
 #[test]
 fn detects_a_container_that_leaves_its_data_behind() {
-    check_detected(Sabotage::HideAnonymousVolumes, 4, "left its data behind");
+    check_detected(Sabotage::HideAnonymousVolumes, 10, "left its data behind");
 }
 
 #[test]
@@ -154,12 +154,12 @@ fn detects_a_container_that_starts_without_its_lost_data() {
 
 #[test]
 fn detects_a_container_that_starts_on_stale_data() {
-    check_detected(Sabotage::CopyIncompletely, 7, "stale data");
+    check_detected(Sabotage::CopyIncompletely, 10, "stale data");
 }
 
 #[test]
 fn detects_data_that_is_deleted_unasked() {
-    check_detected(Sabotage::AlwaysDeleteVolumes, 1, "no user has asked");
+    check_detected(Sabotage::AlwaysDeleteVolumes, 8, "no user has asked");
 }
 
 #[test]
@@ -169,7 +169,7 @@ fn detects_two_writers() {
 
 #[test]
 fn detects_a_held_address_that_leads_nowhere() {
-    check_detected(Sabotage::DropSpareAddresses, 0, "leads nowhere");
+    check_detected(Sabotage::DropSpareAddresses, 1, "leads nowhere");
 }
 
 #[test]
