@@ -54,6 +54,20 @@ failures() {
     ' "$log"
 }
 
+# The same for nextest: each failed test with the beginning of its message. The documentation tests run after nextest's
+# own summary, and would push that out of a shortened CI log.
+nextest_failures() {
+    awk '
+        /^ +Summary \[/ { ended = 1 }
+        !ended { next }
+        /^ +(FAIL|TIMEOUT|SIG[A-Z]+) \[/ { print; left = 0 }
+        / panicked at / { left = 12 }
+        /^ *(stack backtrace:|note: run with)/ { left = 0 }
+        left > 0 && NF { print substr($0, 1, 300); left-- }
+        /^error: test run failed/ { exit }
+    ' "$log"
+}
+
 bounded tests/install.sh
 
 code=$log.code
@@ -63,8 +77,7 @@ rm -f "$code"
 [ "$result" = 0 ] && exit 0
 echo
 echo "======== what failed (exit code $result)"
-# nextest has already printed its failures at the end.
-grep -q 'Nextest run ID' "$log" || failures
+if grep -q 'Nextest run ID' "$log"; then nextest_failures; else failures; fi
 [ "$result" != 137 ] || echo "the limit of $limit seconds was reached after $(($(date +%s) - began)): the rest did not run"
 grep -E '^error(\[|:)' "$log" || true
 exit 1
