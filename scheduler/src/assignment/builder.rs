@@ -1,4 +1,4 @@
-//! Builds the [parts](super::parts) of the assignments, one at a time, and compares each with its
+//! Builds the [`parts`] of the assignments, one at a time, and compares each with its
 //! previous version.
 
 use std::collections::{BTreeMap, BTreeSet};
