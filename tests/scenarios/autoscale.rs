@@ -106,7 +106,8 @@ fn a_service_sleeps_wakes_and_grows_with_its_requests() {
     host.wharfie("-p app stop").succeeds();
     let unanswered = host.shell(&post.replace("90", "2"));
     unanswered.never_says("hello");
-    host.wharfie("-p app why web").says("no containers desired");
+    host.wharfie("-p app ps -a").says("app-web-1");
+    host.wharfie("ls -a").says("app");
     host.wharfie("-p app start").succeeds();
     assert_eq!(host.shell(post).succeeds().stdout, "hello");
     host.wharfie("-p app down").succeeds();

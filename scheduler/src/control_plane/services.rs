@@ -194,7 +194,7 @@ pub(super) fn stop_service(
     }
     rollout::pause_before_stop(draft, service);
     // A sleeping service has no slot that could be stopped.
-    let now = draft.now;
+    let (now, was_asleep) = (draft.now, service.is_asleep());
     update(draft, service, |it| {
         it.wake(
             "the user stopped the service, which keeps a stopped replica",
@@ -206,6 +206,10 @@ pub(super) fn stop_service(
     let slots: BTreeSet<u32> = slot::layout(draft.state(), service).into_keys().collect();
     if !slots.is_subset(&draft.state().held_slots(&service.id, &Hold::Stopped)) {
         update(draft, service, |service| service.stop = request.clone());
+    }
+    for number in slots.iter().filter(|_| was_asleep) {
+        // With a container, `ps -a` and `ls` show the service like any other that is stopped.
+        slot::create(draft, service, *number, service.version);
     }
     slot::stop(draft, &service.id, slots, &[]);
     slot::clear_hold(draft, &service.id, &Hold::Killed);

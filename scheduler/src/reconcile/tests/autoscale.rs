@@ -354,7 +354,13 @@ fn a_request_wakes_a_service_unless_the_user_has_stopped_it() {
     );
     site.requests = 100;
     site.run(WINDOW);
-    assert_eq!(site.fleet.shown(), "n1: | n2:");
+    let states = site
+        .fleet
+        .state
+        .tasks
+        .values()
+        .map(|task| task.status.state);
+    assert_eq!(Vec::from_iter(states), [TaskState::Ready]);
     site.command(start()).unwrap();
     assert_eq!(site.fleet.serving("web"), "1:v1");
 }
