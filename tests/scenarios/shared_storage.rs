@@ -210,3 +210,19 @@ fn a_node_whose_storage_is_missing_or_hangs_gets_no_writer() {
     host.wharfie("-p other down").succeeds();
     lab.down();
 }
+
+#[test]
+fn exec_reaches_a_writer_that_cannot_leave_its_drained_node() {
+    let lab = Lab::new(2, &[1]);
+    let writer = lab.up("");
+    let host = lab.cluster.host(0);
+    host.wharfie(&format!("node drain node{writer}")).succeeds();
+    eventually("a successor waits for a node with the storage", || {
+        let listed = host.wharfie("-p app ps -a -q");
+        (listed.stdout.lines().count() == 2)
+            .then_some(())
+            .ok_or_else(|| lab.why())
+    });
+    host.exec("app", "db", "true").succeeds();
+    lab.down();
+}
