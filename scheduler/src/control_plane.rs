@@ -42,6 +42,7 @@ mod excluded;
 mod fencing;
 mod former_content;
 mod liveness;
+mod operation;
 mod plugins;
 mod rebalance;
 mod resource;
@@ -87,6 +88,7 @@ pub use deploy::check_limits;
 pub(crate) use deploy::storage::sets_backup;
 pub(crate) use deploy::{steps, stop_first};
 pub use error::{CommandError, NodeBusyReason};
+pub use operation::refusal as operation_refusal;
 pub use quorum::{RaftProgress, RaftStatus};
 pub use rebalance::preview_rebalance;
 pub use volume_copy::check_copy;
@@ -549,7 +551,7 @@ impl ControlPlane {
                 continue;
             }
             let (mark, first) = (draft.mark(), draft.len());
-            let result = contain_panic(|| execute(&mut draft, *command));
+            let result = contain_panic(|| carry_out(&mut draft, *command));
             match result.and_then(|reply| self.excluded.check(draft.state()).map(|()| reply)) {
                 Ok(reply) => {
                     let changes = draft.changes().get(first..);
@@ -841,6 +843,14 @@ pub(crate) fn execute(draft: &mut Draft<'_>, command: Command) -> Result<Reply, 
     Ok(reply)
 }
 
+/// Like [`execute`], and settles what the command does to the operations in progress. A preview leaves them out.
+pub(crate) fn carry_out(draft: &mut Draft<'_>, command: Command) -> Result<Reply, CommandError> {
+    let before = draft.state().clone();
+    let reply = execute(draft, command)?;
+    operation::after_command(draft, &before)?;
+    Ok(reply)
+}
+
 fn dispatch(draft: &mut Draft<'_>, command: Command) -> Result<Reply, CommandError> {
     match command {
         Command::Deploy { stack, options } => deploy::deploy(draft, stack, &options),
@@ -883,21 +893,13 @@ fn dispatch(draft: &mut Draft<'_>, command: Command) -> Result<Reply, CommandErr
             services,
             to: None,
             by,
-            with_data: false,
         } if !services.is_empty() => services::roll_back(draft, &stack, &services, by),
         Command::RollBack {
             stack,
             services,
             to,
             by,
-            with_data,
-        } => {
-            let reply = history::roll_back(draft, &stack, &services, to, &by)?;
-            if with_data {
-                crate::backups::before_update::retire_undone_versions(draft, &stack);
-            }
-            Ok(reply)
-        }
+        } => history::roll_back(draft, &stack, &services, to, &by),
         Command::ScaleServices {
             stack,
             services,
@@ -950,7 +952,9 @@ fn dispatch(draft: &mut Draft<'_>, command: Command) -> Result<Reply, CommandErr
         }
         Command::DiscardData { name, survey } => data::discard(draft, &name, survey.as_ref()),
         Command::AdoptData { name, node } => data::adopt(draft, &name, &node),
-        Command::SetVolumesAside { volumes } => backups::set_aside(draft, &volumes),
+        Command::StartOperation { goal } => operation::start(draft, goal),
+        Command::AdvanceOperation { id, event } => operation::advance(draft, id, event),
+        Command::CancelOperations { volumes } => operation::cancel(draft, &volumes),
         Command::SetPlugin {
             name,
             expected,

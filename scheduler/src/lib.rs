@@ -8,6 +8,7 @@
 //! | [`reconcile`] | the changes that move the actual state toward the desired state |
 //! | [`assignment`] | the tasks of a node, with everything that it needs to run them |
 //! | [`images`] | the images that the cluster needs, and the nodes that keep copies |
+//! | [`operations`] | the next step of a move, a restore or a rollback of data |
 //! | [`status`] | the status of a stack, for display |
 //! | [`plan`] | what a deployment would change |
 //! | [`drain`] | what is left on a node, and where its volumes can go |
@@ -46,6 +47,7 @@ pub mod backups;
 pub mod control_plane;
 pub mod drain;
 pub mod images;
+pub mod operations;
 pub mod plan;
 pub mod raft;
 pub mod reachability;

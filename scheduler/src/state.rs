@@ -38,6 +38,7 @@ use wharfie_model::http_route::{AcmeAccount, HostCertificate, LocalAuthority};
 use wharfie_model::id::{ContainerId, NetworkId, NodeId, ServiceId, TaskId};
 use wharfie_model::network::Network;
 use wharfie_model::node::{Node, NodeState};
+use wharfie_model::operation::{Operation, OperationId, Stage};
 use wharfie_model::plugin::Plugin;
 use wharfie_model::service::{Service, ServiceSpec};
 use wharfie_model::slot::{Hold, Slot};
@@ -65,6 +66,9 @@ const MAX_REMEMBERED_ANSWERS: usize = 512;
 
 /// Maximum number of unclean stops. They only have to outlast the command that waits for them.
 const MAX_UNCLEAN_STOPS: usize = 1000;
+
+/// Maximum number of operations that have ended. They only have to outlast the command that waits for them.
+const MAX_ENDED_OPERATIONS: usize = 64;
 
 /// The id of one client request. A command that is sent twice with the same id is executed once.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -133,6 +137,9 @@ pub struct State {
     /// By name.
     #[serde(skip_serializing_if = "Table::is_empty")]
     pub plugins: Table<String, Plugin>,
+    /// In the order of their last change.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub operations: Arc<Vec<Arc<Operation>>>,
     answers: Arc<VecDeque<(RequestId, Reply)>>,
     #[serde(skip)]
     index: Index,
@@ -178,6 +185,10 @@ impl State {
         let mut answers = self.answers.iter().rev();
         let (_, reply) = answers.find(|(id, _)| id == request)?;
         Some(reply)
+    }
+
+    pub fn operation(&self, id: OperationId) -> Option<&Arc<Operation>> {
+        self.operations.iter().find(|row| row.id == id)
     }
 
     pub fn service(&self, id: &ServiceId) -> Option<&Arc<Service>> {
@@ -502,6 +513,7 @@ impl State {
                 set(&mut self.plugins, row.name.clone(), row);
             }
             Change::RemovePlugin(name) => drop(self.plugins.remove(name)),
+            Change::SetOperation(row) => self.set_operation(row),
             Change::SetTask(row) => self.set_task(row),
             Change::RemoveTask(id) => self.remove_task(id),
             Change::Observe(id, status) => {
@@ -532,6 +544,22 @@ impl State {
                     self.remove_task(&run);
                 }
             }
+        }
+    }
+
+    fn set_operation(&mut self, row: &Arc<Operation>) {
+        let rows = Arc::make_mut(&mut self.operations);
+        rows.retain(|other| other.id != row.id);
+        rows.push(row.clone());
+        // The highest number stays, because the next one follows from it.
+        let last = rows.iter().map(|other| other.id).max();
+        let is_spare = |other: &Arc<Operation>| {
+            matches!(other.stage, Stage::Ended(_)) && Some(other.id) != last
+        };
+        if rows.iter().filter(|other| is_spare(other)).count() > MAX_ENDED_OPERATIONS
+            && let Some(oldest) = rows.iter().position(is_spare)
+        {
+            rows.remove(oldest);
         }
     }
 

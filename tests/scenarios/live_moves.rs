@@ -1,6 +1,7 @@
 //! A volume is copied while its container runs, and a failure during that copy stops nothing.
 
 use std::fs;
+use std::process::Child;
 
 use crate::support::cluster::{Cluster, secs};
 use crate::support::{Host, binary, cgroups, eventually};
@@ -78,37 +79,58 @@ fn a_container_runs_and_writes_while_its_volume_is_copied() {
     host.wharfie("-p app down -v").succeeds();
 }
 
+/// Starts the move, and returns when the large file is being copied.
+fn begin_move(cluster: &Cluster) -> Child {
+    let mut command = cluster.host(0).command(binary());
+    let moving = command.args(MOVE.split(' ')).spawn().unwrap();
+    wait_for_copy(cluster, true);
+    moving
+}
+
 #[test]
-fn a_move_that_fails_early_stops_no_container_and_leaves_no_copy() {
+fn a_move_that_is_canceled_or_fails_early_stops_no_container_and_leaves_no_copy() {
     let mut cluster = with_slow_destination();
     let pid = cluster.pid_of(1, "app-db-1").unwrap();
-    // The client, the manager, and the source.
-    for victim in [None, Some(0), Some(1)] {
-        let mut moving = cluster
-            .host(0)
-            .command(binary())
-            .args(MOVE.split(' '))
-            .spawn()
-            .unwrap();
-        wait_for_copy(&cluster, true);
-        match victim {
-            None => drop(cluster.host(0).shell(&format!("kill {}", moving.id()))),
-            Some(node) => cluster.kill(node),
-        }
-        speed_up(&cluster);
-        assert!(!moving.wait().unwrap().success());
-        wait_for_copy(&cluster, false);
-        victim.into_iter().for_each(|node| cluster.start(node));
-        cluster.wait_until_ready();
-        slow_down(&cluster);
-    }
-    assert_eq!(
-        eventually("the node knows its container", || cluster
-            .pid_of(1, "app-db-1")
-            .ok_or_else(String::new)),
-        pid
-    );
+    let mut moving = begin_move(&cluster);
+    (cluster.host(0).shell(&format!("kill -INT {}", moving.id()))).succeeds();
+    assert_eq!(moving.wait().unwrap().code(), Some(130));
     speed_up(&cluster);
+    wait_for_copy(&cluster, false);
+
+    slow_down(&cluster);
+    let mut moving = begin_move(&cluster);
+    cluster.kill(1);
+    speed_up(&cluster);
+    assert_eq!(moving.wait().unwrap().code(), Some(1));
+    wait_for_copy(&cluster, false);
+    cluster.start(1);
+    cluster.wait_until_ready();
+    let known = || cluster.pid_of(1, "app-db-1").ok_or_else(String::new);
+    assert_eq!(eventually("the node knows its container", known), pid);
+    cluster.host(0).wharfie("-p app down -v").succeeds();
+}
+
+#[test]
+fn a_move_outlives_its_client_and_the_leader() {
+    let mut cluster = with_slow_destination();
+    let digest = |cluster: &Cluster| cluster.host(0).exec("app", "db", "sha256sum /data/*");
+    let before = digest(&cluster).succeeds().stdout;
+    let mut moving = begin_move(&cluster);
+    (cluster.host(0).shell(&format!("kill {}", moving.id()))).succeeds();
+    assert!(!moving.wait().unwrap().success());
+    cluster.kill(0);
+    speed_up(&cluster);
+    wait_for_copy(&cluster, false);
+    cluster.start(0);
+    eventually("the container runs on its new node", || {
+        let listed = cluster
+            .host(0)
+            .wharfie("-p app ps --format {{.Node}}:{{.State}}");
+        (listed.stdout == "node2:running\n")
+            .then_some(())
+            .ok_or_else(|| listed.to_string())
+    });
+    assert_eq!(digest(&cluster).succeeds().stdout, before);
     cluster.host(0).wharfie("-p app down -v").succeeds();
 }
 
@@ -126,7 +148,7 @@ fn a_move_does_not_finish_with_data_that_another_move_has_left_behind() {
             .join()
             .unwrap()
             .fails_with(1)
-            .says("another command has moved");
+            .says("a later command has superseded the move");
     });
     assert_eq!(host.exec("app", "db", "cat /data/a").stdout, "new\n");
     host.wharfie("-p app down -v").succeeds();

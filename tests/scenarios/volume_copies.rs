@@ -294,6 +294,28 @@ volumes: {{data: , own: }}"
     first.wharfie("-p app down -v -t 0").succeeds();
 }
 
+#[test]
+fn an_interrupted_backup_leaves_a_paused_container_paused() {
+    let host = Host::new();
+    let service = format!("{{image: 'busybox:1.35', {SLEEP}, volumes: ['data:/data']}}");
+    let file = format!("services: {{db: {service}, idle: {service}}}\nvolumes: {{data: }}");
+    host.compose("app", &file, "up -d").succeeds();
+    host.exec("app", "db", FILL).succeeds();
+    host.wharfie("-p app pause idle").succeeds();
+    let first_start = host.state("app-idle-1").started_at;
+    let backup = format!(
+        "{} volume backup app_data - | head -c 1000 >/dev/null",
+        binary()
+    );
+    host.shell(&backup).succeeds();
+    eventually("the container is paused again", || {
+        let state = host.state("app-idle-1");
+        let is_back = state.paused && state.started_at != first_start;
+        is_back.then_some(()).ok_or_else(|| format!("{state:?}"))
+    });
+    host.wharfie("-p app down -v -t 0").succeeds();
+}
+
 /// The lease of an abandoned copy lasts for a minute.
 #[test]
 fn a_backup_that_is_interrupted_at_its_beginning_releases_the_volume() {
@@ -482,7 +504,7 @@ fn an_interrupted_move_keeps_the_volumes_of_a_container_together() {
             .then_some(())
             .ok_or_else(String::new)
     });
-    host.shell(&format!("kill {}", moving.id())).succeeds();
+    host.shell(&format!("kill -INT {}", moving.id())).succeeds();
     assert!(!moving.wait().unwrap().success());
     cluster.speed_up(1);
     let node = || host.wharfie("-p app ps --format {{.Node}}").stdout;

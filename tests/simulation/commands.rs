@@ -74,7 +74,7 @@ fn stack_command(choices: &mut Choices) -> Option<Command> {
     let (feature, command) = match choices.random.index(14) {
         0..3 => ("down", Command::RemoveStack { stack, services: Vec::new(), volumes, grace_seconds }),
         3 | 4 => ("scale", Command::ScaleServices { stack, services: service, replicas, by }),
-        5 | 6 => ("rollback", Command::RollBack { stack, services, to: None, by, with_data: false }),
+        5 | 6 => ("rollback", Command::RollBack { stack, services, to: None, by }),
         7 => ("stop", Command::StopServices { stack, services, grace_seconds }),
         8 => ("stop", Command::StartServices { stack, services }),
         9 => ("restart", Command::RestartServices { stack, services, grace_seconds, dependents: Dependents::Restart }),

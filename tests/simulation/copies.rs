@@ -1,17 +1,16 @@
-//! `volume move` and `volume backup`, in the steps that the API takes.
-//!
-//! ```text
-//! Begin ─► the containers have stopped ─► the data is copied ─► Finish
-//!   └──────── a backup, or a move that takes too long ────────► Abort
-//! ```
+//! Moves and backups of volumes. A move is an operation, whose steps [`operations::next`] decides: only the transfer of
+//! its files is simulated.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use scheduler::control_plane::command::{Command, CopyStep};
+use scheduler::operations::{self, Event, Step};
 use scheduler::reconcile::volume_copies;
 use scheduler::state::State;
-use wharfie_model::volume::{Volume, VolumeCopy};
+use wharfie_model::id::NodeId;
+use wharfie_model::operation::{Failure, Goal, Operation, OperationId, Stage};
+use wharfie_model::volume::Volume;
 
 use crate::commands::node;
 use crate::machine::{EMPTY, Place};
@@ -19,20 +18,27 @@ use crate::project::is_global_volume;
 use crate::sabotage::Sabotage;
 use crate::world::{SECOND, World};
 
+/// How long a stage or a backup may take. A real worker waits for minutes.
 const TIMEOUT: u64 = 6 * SECOND;
 
-/// The copies that have begun, by id.
 #[derive(Default)]
-pub(crate) struct Copies(BTreeMap<String, Progress>);
-
-#[derive(Clone, Copy, PartialEq)]
-enum Progress {
-    Waiting { since: u64 },
-    Copied { since: u64 },
-    Aborted,
+pub(crate) struct Copies {
+    /// When each backup was first seen, or `None` once it has been ended.
+    backups: BTreeMap<String, Option<u64>>,
+    workers: BTreeMap<OperationId, Worker>,
 }
 
-/// Draws the first step of a copy. Returns `None` if the API would refuse that copy.
+/// What a leader knows about an operation besides its row.
+struct Worker {
+    leader: usize,
+    stage: Stage,
+    since: u64,
+    is_prepared: bool,
+    /// When it last reported an event in this stage.
+    reported_at: Option<u64>,
+}
+
+/// Draws a move, its cancellation, or a backup. The leader refuses the moves that are not possible.
 pub(crate) fn begin(world: &mut World, number: u64) -> Option<Command> {
     let state = &world.committed;
     let is_candidate =
@@ -41,44 +47,94 @@ pub(crate) fn begin(world: &mut World, number: u64) -> Option<Command> {
     let volume = volumes.get(world.random.index(volumes.len()))?;
     let name = volume.spec.name.clone();
     let to = node(world.random.index(world.hosts.len()));
-    let may_move = volume.node() != Some(&to)
-        && !volume.copies.is_unused_on(&to)
-        && volume_copies::cut_off_borrower(state, &name, &to).is_none()
-        && volume_copies::left_behind(state, std::slice::from_ref(&name), &to).is_none();
-    let to = may_move.then_some(to);
-    Some(Command::CopyVolume {
-        volume: name,
-        copy: format!("copy{number}"),
-        step: CopyStep::Begin { to },
+    let volumes = vec![name.clone()];
+    Some(match volume.node().filter(|from| **from != to) {
+        Some(from) => Command::StartOperation {
+            goal: Goal::Move {
+                sources: [(name, from.clone())].into(),
+                to,
+                overwrite: false,
+            },
+        },
+        None if !operations::claiming(state, &volumes).is_empty() => {
+            Command::CancelOperations { volumes }
+        }
+        None => Command::CopyVolume {
+            volume: name,
+            copy: format!("copy{number}"),
+            step: CopyStep::Begin { to: None },
+        },
     })
 }
 
-/// Takes the next step of each copy that is in progress.
+/// Takes the next step of each backup and each operation that is in progress.
 pub(crate) fn advance(world: &mut World) {
     let state = world.committed.clone();
     for volume in state.volumes.values() {
-        let Some(copy) = &volume.copy else {
-            continue;
-        };
-        let waiting = Progress::Waiting { since: world.now };
-        let progress = *world.copies.0.entry(copy.id.clone()).or_insert(waiting);
-        let (progress, step) = match progress {
-            Progress::Waiting { since } | Progress::Copied { since }
-                if world.now > since + TIMEOUT =>
-            {
-                (Progress::Aborted, CopyStep::Abort)
-            }
-            Progress::Waiting { .. } if is_in_use(&state, volume) => continue,
-            Progress::Waiting { .. } if copy.to.is_none() => (Progress::Aborted, CopyStep::Abort),
-            Progress::Waiting { since } if transfer(world, volume, copy).is_some() => {
-                (Progress::Copied { since }, CopyStep::Finish([].into()))
-            }
-            Progress::Waiting { .. } | Progress::Copied { .. } | Progress::Aborted => continue,
-        };
-        world.copies.0.insert(copy.id.clone(), progress);
-        let (volume, copy) = (volume.spec.name.clone(), copy.id.clone());
+        end_backup(world, &state, volume);
+    }
+    for operation in state.operations.iter() {
+        if let Some(event) = work(world, &state, operation) {
+            let id = operation.id;
+            world.send_command(Command::AdvanceOperation { id, event }.into());
+        }
+    }
+}
+
+fn end_backup(world: &mut World, state: &State, volume: &Volume) {
+    let Some(copy) = volume.copy.as_ref().filter(|copy| copy.to.is_none()) else {
+        return;
+    };
+    let (volume, copy) = (volume.spec.name.clone(), copy.id.clone());
+    let is_quiet = volume_copies::blockers(state, &volume).next().is_none();
+    let since = world
+        .copies
+        .backups
+        .entry(copy.clone())
+        .or_insert(Some(world.now));
+    if since
+        .take_if(|since| is_quiet || world.now > *since + TIMEOUT)
+        .is_some()
+    {
+        let step = CopyStep::Abort;
         world.send_command(Command::CopyVolume { volume, copy, step }.into());
     }
+}
+
+/// Takes one step as the current leader, which knows nothing of its predecessor's work.
+fn work(world: &mut World, state: &State, operation: &Operation) -> Option<Event> {
+    let (leader, now, stage) = (world.leader()?, world.now, operation.stage.clone());
+    let mut worker = match world.copies.workers.remove(&operation.id) {
+        Some(worker) if worker.leader == leader && worker.stage == stage => worker,
+        earlier => Worker {
+            is_prepared: earlier.is_some_and(|it| it.leader == leader && it.is_prepared),
+            leader,
+            stage,
+            since: now,
+            reported_at: None,
+        },
+    };
+    let event = match operations::next(state, operation, worker.is_prepared) {
+        Step::Done => return None,
+        _ if worker.reported_at.is_some_and(|at| now < at + SECOND) => None,
+        Step::Resume => Some(Event::Resumed),
+        // This also stands for a worker whose report the leader has refused.
+        _ if now > worker.since + TIMEOUT => Some(Event::Failed(Failure {
+            message: "timed out".into(),
+            hint: None,
+        })),
+        Step::Prepare => {
+            worker.is_prepared = true;
+            None
+        }
+        Step::Wait => None,
+        Step::Stop => Some(Event::Prepared(BTreeMap::new())),
+        Step::Report(event) => Some(event),
+        Step::Transfer => transfer(world, state, &operation.goal).map(|()| Event::Transferred),
+    };
+    worker.reported_at = event.as_ref().map(|_| now).or(worker.reported_at);
+    world.copies.workers.insert(operation.id, worker);
+    event
 }
 
 /// Tells the ledger about the moves that have finished between two committed states.
@@ -94,16 +150,16 @@ pub(crate) fn observe(world: &mut World, before: &State, after: &State) {
     }
 }
 
-fn is_in_use(state: &State, volume: &Volume) -> bool {
-    let users = volume_copies::affected(state, &volume.spec.name);
-    volume_copies::is_unreachable(state, volume)
-        || (users.iter()).any(|task| volume_copies::delays_copy(state, task))
+/// Copies the volumes of a move to their new host. Returns `None` if that is not possible now.
+fn transfer(world: &World, state: &State, goal: &Goal) -> Option<()> {
+    let Goal::Move { sources, to, .. } = goal else {
+        unreachable!("only moves are drawn");
+    };
+    (sources.iter()).try_for_each(|(name, from)| copy(world, state.volumes.get(name)?, from, to))
 }
 
-/// Copies a volume to its new host. Returns `None` if that is not possible now.
-fn transfer(world: &World, volume: &Volume, copy: &VolumeCopy) -> Option<()> {
-    let from = world.host_with(volume.node()?)?;
-    let to = world.host_with(copy.to.as_ref()?)?;
+fn copy(world: &World, volume: &Volume, from: &NodeId, to: &NodeId) -> Option<()> {
+    let (from, to) = (world.host_with(from)?, world.host_with(to)?);
     if !world.can_call(from, to) || !world.can_call(to, from) {
         return None;
     }

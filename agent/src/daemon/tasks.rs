@@ -249,6 +249,7 @@ impl Tasks {
         background.spawn(audit::run(audit_log, config.membership.clone(), manager.clone()).boxed());
         background.spawn(config.context.plugins.clone().run().boxed());
         background.spawn(fence_command::run(manager.clone()).boxed());
+        background.spawn(wharfie_api::run_operations(config.context.clone()).boxed());
         background.spawn(wharfie_api::run_snapshots(config.context.clone()).boxed());
         background
             .spawn(wharfie_api::collect_images(config.context.clone(), config.image_gc).boxed());

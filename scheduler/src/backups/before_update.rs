@@ -147,7 +147,6 @@ pub fn rollback_target(
         services: Vec::new(),
         to,
         by: String::new(),
-        with_data: false,
     };
     let (after, deployment) = match preview(state, command) {
         Ok((after, Reply::RolledBack { deployment, .. })) => (after, deployment),

@@ -24,6 +24,7 @@ use wharfie_syntax::value::format_duration;
 use super::retention::utc;
 use crate::assignment::spec_of;
 use crate::control_plane::CommandError;
+use crate::operations;
 use crate::reconcile::data::{self, awaited, loss};
 use crate::reconcile::{fencing, nodes, own_volumes, place, slot, volume_copies};
 use crate::state::{Change, Draft, State};
@@ -50,6 +51,7 @@ pub fn due(state: &State) -> BTreeSet<Vec<String>> {
         );
         is_gone
             && volume.copy.is_none()
+            && operations::claiming(state, std::slice::from_ref(&volume.spec.name)).is_empty()
             && volume_copies::users(state, &volume.spec.name)
                 .iter()
                 .any(wants_restore)
@@ -429,10 +431,8 @@ fn restore_at_once(draft: &mut Draft<'_>, names: &[String]) -> Result<(), Comman
     let to = Some(target(state, names, None)?);
     set_aside(draft, names)?;
     let copy = VolumeCopy {
-        id: String::new(),
         to,
-        makes_volume: false,
-        expires: draft.now,
+        ..VolumeCopy::default()
     };
     for name in names {
         if let Some(mut volume) = draft.state().volumes.get(name).cloned() {

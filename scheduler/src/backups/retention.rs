@@ -77,7 +77,7 @@ fn kept_by<'a>(keep: Retention, newest_first: &[&'a Snapshot]) -> BTreeSet<&'a s
     kept.into_iter().map(|it| it.id.as_str()).collect()
 }
 
-pub(super) fn utc(at: Timestamp) -> DateTime {
+pub(crate) fn utc(at: Timestamp) -> DateTime {
     // Every `Timestamp` is within jiff's range.
     TimeZone::UTC.to_datetime(jiff::Timestamp::UNIX_EPOCH + at.since(Timestamp::EPOCH))
 }

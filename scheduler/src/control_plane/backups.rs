@@ -7,12 +7,8 @@ use wharfie_model::backup::{BackupStatus, BackupStep, CLUSTER_STATE, Repository,
 use wharfie_model::time::Timestamp;
 
 use super::command::BackupEvent;
-use super::{CommandError, Reply, history};
-use crate::backups::failover;
+use super::{CommandError, Reply};
 use crate::state::{Change, Draft};
-
-/// The number of restores that a deployment remembers.
-const MAX_RESTORES: usize = 20;
 
 pub(super) fn set_repository(
     draft: &mut Draft<'_>,
@@ -56,11 +52,6 @@ pub(super) fn set_repository(
     Ok(Reply::Done)
 }
 
-pub(super) fn set_aside(draft: &mut Draft<'_>, volumes: &[String]) -> Result<Reply, CommandError> {
-    failover::set_aside(draft, volumes)?;
-    Ok(Reply::Done)
-}
-
 pub(super) fn record(
     draft: &mut Draft<'_>,
     repository: &str,
@@ -84,9 +75,6 @@ pub(super) fn record(
         let Some(mut volume) = volume.filter(|it| it.backup_status().series == *series) else {
             continue;
         };
-        if let (BackupEvent::Restored(note), Some(stack)) = (event, &volume.stack) {
-            add_to_history(draft, stack, note);
-        }
         let mut status = volume.backup_status();
         apply(&mut status, event, draft.now);
         Arc::make_mut(&mut volume).backups = Some(status);
@@ -116,22 +104,12 @@ fn apply(status: &mut BackupStatus, event: &BackupEvent, now: Timestamp) {
             BackupStep::Verify
         }
         BackupEvent::Pruned => BackupStep::Prune,
-        BackupEvent::Restored(_) => BackupStep::Restore,
         BackupEvent::Failed(step, error) => {
             status.errors.insert(*step, error.clone());
             return;
         }
     };
     status.errors.remove(&step);
-}
-
-fn add_to_history(draft: &mut Draft<'_>, stack: &str, note: &str) {
-    if let Some(mut deployment) = history::deployments(draft.state(), stack).last().cloned() {
-        let restores = &mut Arc::make_mut(&mut deployment).restores;
-        restores.push(note.to_owned());
-        restores.drain(..restores.len().saturating_sub(MAX_RESTORES));
-        draft.push(Change::SetDeployment(deployment));
-    }
 }
 
 #[cfg(test)]

@@ -20,6 +20,7 @@ use wharfie_model::network::NetworkSpec;
 use wharfie_model::node::{
     AddressPool, Availability, NodeConflict, NodeDescription, NodeLabel, Role,
 };
+use wharfie_model::operation::{Goal, OperationId};
 use wharfie_model::plugin::Plugin;
 use wharfie_model::scope::StackScope;
 use wharfie_model::service::{AnonymousVolumes, ServiceSpec};
@@ -29,6 +30,7 @@ use wharfie_model::time::Timestamp;
 use wharfie_model::volume::VolumeSpec;
 
 use super::sources::SourceCommand;
+use crate::operations::Event;
 use crate::reconcile::data::survey::Survey;
 use crate::reconcile::rebalance::RebalancePlan;
 pub use wharfie_model::dependency::Dependencies;
@@ -108,9 +110,6 @@ pub enum Command {
         to: Option<u64>,
         /// As in [`DeployOptions::by`].
         by: String,
-        /// The volumes have been restored, so the undone versions must not run again if the rollback fails.
-        #[serde(default)]
-        with_data: bool,
     },
     /// Changes the number of containers without the Compose file.
     ScaleServices {
@@ -200,7 +199,7 @@ pub enum Command {
     RemoveVolume {
         name: String,
     },
-    /// `volume backup`, `restore` and `move`, sent by the manager that makes the copy.
+    /// `volume backup` to a file and `volume restore` from one, sent by the manager that makes the copy.
     CopyVolume {
         volume: String,
         /// Identifies the copy; the same in all of its steps.
@@ -219,8 +218,17 @@ pub enum Command {
         name: String,
         node: NodeId,
     },
-    /// Gives the data on a fenced node new names, so that the volumes can be restored elsewhere.
-    SetVolumesAside {
+    /// `volume move`, `volume restore` from the repository, and `rollback --with-data`.
+    StartOperation {
+        goal: Goal,
+    },
+    /// Sent by the leader's worker.
+    AdvanceOperation {
+        id: OperationId,
+        event: Event,
+    },
+    /// Ctrl-C: cancels the operations on any of these volumes.
+    CancelOperations {
         volumes: Vec<String>,
     },
     /// Installs, changes or removes a managed plugin, if it still has the expected revision.
@@ -440,8 +448,6 @@ pub enum BackupEvent {
     /// This snapshot has passed a trial restore.
     Verified(SnapshotMark),
     Pruned,
-    /// A restore has finished, with a sentence for the stack's history.
-    Restored(String),
     Failed(BackupStep, String),
 }
 
@@ -459,9 +465,8 @@ pub enum CopyStep {
     /// Renews the lease. Must be repeated within
     /// [`COPY_LEASE`](crate::reconcile::volume_copies::COPY_LEASE), or the copy fails.
     Renew,
-    /// All data has reached the destination node, which holds the volume from now on. The map has the ID of the
-    /// snapshot for each volume that was restored from one of its own.
-    Finish(BTreeMap<String, String>),
+    /// All data has reached the destination node, which holds the volume from now on.
+    Finish,
     /// The volume stays where it was.
     Abort,
 }
@@ -687,6 +692,13 @@ pub enum Reply {
     /// The run with this timestamp is starting, or is waiting for the previous run.
     JobRequested {
         due_at: Timestamp,
+    },
+    OperationStarted {
+        id: OperationId,
+    },
+    OperationsCanceled {
+        /// As noun phrases.
+        goals: Vec<String>,
     },
     /// The moves have been stored, and the leader executes them.
     Rebalancing(RebalancePlan),

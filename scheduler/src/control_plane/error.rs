@@ -405,6 +405,14 @@ pub enum CommandError {
         "the copy of volume `{volume}` expired, because it was not renewed in time, the volume or its destination was removed, or the leader's clock has jumped"
     )]
     CopyExpired { volume: String },
+    #[error("cannot move volume {volume} to node {node}: {reason}")]
+    VolumeNotMoved {
+        volume: String,
+        node: String,
+        reason: String,
+    },
+    #[error("{goal} is in progress, and cannot be interrupted")]
+    OperationInProgress { goal: String },
     #[error("source `{name}` was changed, or has moved on to another commit")]
     SyncOvertaken { name: String },
     #[error("{kind} `{name}` is used by {}", join(.users))]
@@ -621,6 +629,7 @@ impl CommandError {
             Self::CanaryBypassed { service } => Some(format!(
                 "Run `wharfie up`, or first remove the containers with `wharfie rm --stop {service}`."
             )),
+            Self::OperationInProgress { .. } => Some("Try again when it has finished.".into()),
             Self::CanaryProtocol { .. } => Some("Remove `traffic` from its `canary` for this update.".into()),
             Self::OnlyCanaries { service, .. } => Some(format!(
                 "First run `wharfie rollout promote {service}` or `wharfie rollout abort {service}`."
@@ -657,6 +666,7 @@ impl CommandError {
             | Self::ContentExists { .. }
             | Self::SyncOvertaken { .. }
             | Self::VolumeNotCopied { .. }
+            | Self::VolumeNotMoved { .. }
             | Self::NotATerminatingSignal { .. }
             | Self::NoQuorum
             | Self::NotAManager { .. }

@@ -27,6 +27,8 @@ use crate::state::{Change, Draft, State};
 
 /// Number of deployments kept for each stack.
 const KEPT: usize = 10;
+/// The number of restores that a deployment remembers.
+const MAX_RESTORES: usize = 20;
 
 /// Returns a stack's recorded deployments, oldest first.
 pub fn deployments<'a>(
@@ -133,6 +135,16 @@ pub(super) fn was_removed_running(state: &State, stack: &str, service: &str) -> 
     (known.into_iter().rev())
         .take_while(|deployment| !deployment.definition.services.contains_key(service))
         .any(|deployment| deployment.removed_running.contains(service))
+}
+
+/// Adds a sentence about a restore to the stack's last deployment.
+pub(super) fn add_restore(draft: &mut Draft<'_>, stack: &str, note: String) {
+    if let Some(mut deployment) = deployments(draft.state(), stack).last().cloned() {
+        let restores = &mut Arc::make_mut(&mut deployment).restores;
+        restores.push(note);
+        restores.drain(..restores.len().saturating_sub(MAX_RESTORES));
+        draft.push(Change::SetDeployment(deployment));
+    }
 }
 
 /// Adds a record if the stack's definition has changed, or containers are replaced. `before` is the

@@ -160,7 +160,7 @@ pub fn restore(
     Ok(state)
 }
 
-/// Cancels the deletions that were pending at the time of the backup: a node may have newer data under the same name.
+/// Cancels the deletions and operations that were pending at the time of the backup: a node may have newer data under the same name.
 fn cancel_deletions(state: &mut State, now: Timestamp) {
     let volumes = state.volumes.values().cloned().map(|mut row| {
         let volume = Arc::make_mut(&mut row);
@@ -173,6 +173,7 @@ fn cancel_deletions(state: &mut State, now: Timestamp) {
         (volume.spec.name.clone(), row)
     });
     state.volumes = volumes.collect();
+    state.operations = Arc::default();
     let stacks = state.stacks.values().cloned().map(|mut stack| {
         if stack.removal == Some(StackRemoval::DeleteVolumes) {
             Arc::make_mut(&mut stack).removal = Some(StackRemoval::KeepVolumes);

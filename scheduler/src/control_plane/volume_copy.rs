@@ -2,6 +2,7 @@
 //! copy.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use wharfie_model::id::NodeId;
@@ -16,14 +17,54 @@ use crate::backups::failover;
 use crate::reconcile::{data, disruption, volume_copies};
 use crate::state::{Change, Draft, State};
 
+/// Takes a step of a copy that has a lease.
 pub(super) fn execute(
     draft: &mut Draft<'_>,
     name: &str,
     id: &str,
     step: CopyStep,
 ) -> Result<Reply, CommandError> {
-    let makes_volume = !draft.state().volumes.contains_key(name);
-    if makes_volume && matches!(step, CopyStep::Begin { to: Some(_) }) {
+    let members = volume_copies::members(draft.state(), id);
+    let has_begun = members.iter().any(|member| member.spec.name == name);
+    let expires = Some(draft.now.plus(volume_copies::COPY_LEASE));
+    match (step, has_begun) {
+        (CopyStep::Begin { to }, false) => {
+            let copy = VolumeCopy {
+                id: id.to_owned(),
+                to,
+                expires,
+                ..VolumeCopy::default()
+            };
+            begin(draft, name, copy)?;
+        }
+        (CopyStep::Begin { .. } | CopyStep::Renew, true) => {
+            for mut member in members {
+                if let Some(copy) = &mut Arc::make_mut(&mut member).copy {
+                    copy.expires = expires;
+                }
+                draft.push(Change::SetVolume(member));
+            }
+        }
+        (CopyStep::Finish, true) => finish(draft, id, BTreeMap::new())?,
+        (CopyStep::Abort, true) => volume_copies::abort(draft, id),
+        // The copy has already expired.
+        (CopyStep::Abort, false) => {}
+        (CopyStep::Renew | CopyStep::Finish, false) => {
+            let volume = name.to_owned();
+            return Err(CommandError::CopyExpired { volume });
+        }
+    }
+    Ok(Reply::Done)
+}
+
+/// Adds a volume to a copy. A volume that gets data is created if it does not exist.
+pub(super) fn begin(
+    draft: &mut Draft<'_>,
+    name: &str,
+    mut copy: VolumeCopy,
+) -> Result<(), CommandError> {
+    copy.makes_volume = copy.to.is_some() && !draft.state().volumes.contains_key(name);
+    if copy.makes_volume {
         let spec = VolumeSpec {
             name: name.to_owned(),
             driver: "local".to_owned(),
@@ -31,55 +72,38 @@ pub(super) fn execute(
         };
         resource::create_volume(draft, spec)?;
     }
-    let Some(volume) = draft.state().volumes.get(name).cloned() else {
+    let Some(mut volume) = draft.state().volumes.get(name).cloned() else {
         let volume = name.to_owned();
         return Err(CommandError::UnknownVolume { volume });
     };
-    let own = volume.copy.as_ref().filter(|copy| copy.id == id);
-    match (step, own) {
-        (CopyStep::Begin { to }, None) => {
-            check_copy(draft.state(), &volume, to.as_ref())?;
-            if let Some(to) = to.as_ref().filter(|to| moves(&volume, to)) {
-                disruption::admit(draft, &volume_copies::moving(draft.state(), name, to))?;
-            }
-            let copy = VolumeCopy {
-                id: id.to_owned(),
-                to,
-                makes_volume,
-                expires: draft.now,
-            };
-            renew(draft, &volume, &copy);
-        }
-        (CopyStep::Begin { .. } | CopyStep::Renew, Some(_)) => {
-            for member in volume_copies::members(draft.state(), id) {
-                member
-                    .copy
-                    .iter()
-                    .for_each(|copy| renew(draft, &member, copy));
-            }
-        }
-        (CopyStep::Finish(mut snapshots), Some(_)) => {
-            let members = volume_copies::members(draft.state(), id);
-            for volume in &members {
-                check_unused(draft.state(), &volume.spec.name)?;
-                check_anonymous_volumes(draft.state(), volume)?;
-            }
-            for member in members {
-                // Moving a container records its addresses in each of its volumes.
-                let current = draft.state().volumes.get(&member.spec.name).cloned();
-                let snapshot = snapshots.remove(&member.spec.name);
-                volume_copies::finish(draft, &current.unwrap_or(member), snapshot);
-            }
-        }
-        (CopyStep::Abort, Some(_)) => volume_copies::abort(draft, id),
-        // The copy has already expired.
-        (CopyStep::Abort, None) => {}
-        (CopyStep::Renew | CopyStep::Finish(_), None) => {
-            let volume = name.to_owned();
-            return Err(CommandError::CopyExpired { volume });
-        }
+    check_copy(draft.state(), &volume, copy.to.as_ref())?;
+    if let Some(to) = copy.to.as_ref().filter(|to| moves(&volume, to)) {
+        disruption::admit(draft, &volume_copies::moving(draft.state(), name, to))?;
     }
-    Ok(Reply::Done)
+    Arc::make_mut(&mut volume).copy = Some(copy);
+    draft.push(Change::SetVolume(volume));
+    Ok(())
+}
+
+/// Ends a copy whose data is in place. `snapshots` has the ID of the snapshot for each volume that was restored from
+/// one of its own.
+pub(super) fn finish(
+    draft: &mut Draft<'_>,
+    id: &str,
+    mut snapshots: BTreeMap<String, String>,
+) -> Result<(), CommandError> {
+    let members = volume_copies::members(draft.state(), id);
+    for volume in &members {
+        check_unused(draft.state(), &volume.spec.name)?;
+        check_anonymous_volumes(draft.state(), volume)?;
+    }
+    for member in members {
+        // Moving a container records its addresses in each of its volumes.
+        let current = draft.state().volumes.get(&member.spec.name).cloned();
+        let snapshot = snapshots.remove(&member.spec.name);
+        volume_copies::finish(draft, &current.unwrap_or(member), snapshot);
+    }
+    Ok(())
 }
 
 /// Checks that a copy can begin, apart from the [`disruption`] budget. `to` is the node that gets the data.
@@ -104,10 +128,7 @@ fn moves(volume: &Volume, to: &NodeId) -> bool {
 }
 
 fn check_unused(state: &State, volume: &str) -> Result<(), CommandError> {
-    let users = volume_copies::affected(state, volume);
-    let running = users.iter().filter(|task| {
-        volume_copies::delays_copy(state, task) || volume_copies::must_finish(state, task)
-    });
+    let running = volume_copies::blockers(state, volume);
     let users: Vec<String> = running.map(|task| task.name.clone()).collect();
     if users.is_empty() {
         return Ok(());
@@ -140,15 +161,6 @@ fn check_anonymous_volumes(state: &State, volume: &Volume) -> Result<(), Command
             )),
         })
     })
-}
-
-fn renew(draft: &mut Draft<'_>, volume: &Volume, copy: &VolumeCopy) {
-    let mut volume = volume.clone();
-    volume.copy = Some(VolumeCopy {
-        expires: draft.now.plus(volume_copies::COPY_LEASE),
-        ..copy.clone()
-    });
-    draft.push(Change::SetVolume(Arc::new(volume)));
 }
 
 /// Returns the reason why the data cannot be copied now, or cannot be copied to this node.

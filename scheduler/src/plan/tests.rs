@@ -237,7 +237,6 @@ fn an_update_that_is_undone_in_time_restarts_nothing() {
         services,
         to: None,
         by: String::new(),
-        with_data: false,
     };
     let mut world = World::new();
     world.up(&text("v1")).unwrap();
@@ -457,7 +456,6 @@ fn previews_a_restart_and_a_rollback() {
         services,
         to: None,
         by: String::new(),
-        with_data: false,
     });
     let web = &back.services[1];
     assert_eq!(web.action, Action::Replace);

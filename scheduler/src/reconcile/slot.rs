@@ -39,7 +39,8 @@ pub(crate) use self::runs::{
     takes_requests, was_prepared,
 };
 pub use self::runs::{has_run, holds_addresses, is_held_back, is_live, is_serving};
-pub(super) use self::step::{pass, start, tidy};
+pub(crate) use self::step::pass;
+pub(super) use self::step::{start, tidy};
 pub(crate) use self::tasks::{
     RerunCause, amend, dismiss, forget, interrupt, observe, relocate, remove, remove_keeping_log,
     remove_now, rerun, run_again, stop_as_unhealthy, stop_now, wait, withdraw,

@@ -16,6 +16,7 @@ mod identity;
 mod mode_changes;
 mod network_changes;
 mod older_containers;
+mod operations;
 mod outages;
 mod overlapping_commands;
 mod published_ports;

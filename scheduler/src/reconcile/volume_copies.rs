@@ -58,7 +58,7 @@ pub(super) fn pass(draft: &mut Draft<'_>) -> Option<Timestamp> {
             Some(copy) if volume.removing || has_expired(copy, draft.now) => abort(draft, &copy.id),
             Some(copy) => {
                 stop_users(draft, &volume.spec.name);
-                next_expiry = Some(next_expiry.map_or(copy.expires, |at| at.min(copy.expires)));
+                next_expiry = next_expiry.into_iter().chain(copy.expires).min();
             }
         }
     }
@@ -78,8 +78,8 @@ pub(super) fn pass(draft: &mut Draft<'_>) -> Option<Timestamp> {
 /// Returns whether a copy's lease has expired. An expiry further away than the lease duration was
 /// written with another clock, and is meaningless.
 fn has_expired(copy: &VolumeCopy, now: Timestamp) -> bool {
-    let left = copy.expires.since(now);
-    left.is_zero() || left > COPY_LEASE
+    let left = copy.expires.map(|at| at.since(now));
+    left.is_some_and(|left| left.is_zero() || left > COPY_LEASE)
 }
 
 /// Holds the volume's containers until the end of the copy.
@@ -111,6 +111,12 @@ pub fn delays_copy(state: &State, task: &Task) -> bool {
     let can_be_paused = task.status.state == TaskState::Running && must_finish(state, task);
     let is_idle = task.status.state == TaskState::Ready && task.desired == DesiredState::Ready;
     slot::is_live(task) && !can_be_paused && !is_idle
+}
+
+/// Returns the tasks that keep the data of a copy from being replaced or handed over.
+pub fn blockers(state: &State, volume: &str) -> impl Iterator<Item = Arc<Task>> {
+    let tasks = affected(state, volume).into_iter();
+    tasks.filter(|task| delays_copy(state, task) || must_finish(state, task))
 }
 
 /// Returns whether stopping the volume's containers would take a namespace away from a task that
@@ -146,16 +152,32 @@ fn joins_namespace(state: &State, task: &Task, is_match: &dyn Fn(&Task) -> bool)
 }
 
 /// Returns whether a task must not start during a copy of the volume, because it mounts the volume,
-/// joins a namespace of a container that stops for the copy, or moves with the volume.
+/// joins a namespace of a container that stops for the copy, moves with the volume, or is in a stack that stops for it.
 pub(super) fn holds_back(state: &State, task: &Task, volume: &str) -> bool {
     let is_stopped = |owner: &Task| is_stopped_for(state, owner, volume);
     let is_moving = |to: &NodeId| {
         let followers = followers(state, volume, to);
         followers.iter().any(|other| other.id == task.id)
     };
+    let is_in = |stack: &str| {
+        let service = state.service_of(task).filter(|it| !it.is_standalone());
+        service.is_some_and(|service| service.stack.as_deref() == Some(stack))
+    };
     mounts(state, task, volume)
         || joins_namespace(state, task, &is_stopped)
         || destination(state, volume).is_some_and(is_moving)
+        || stopped_stack(state, volume).is_some_and(is_in)
+}
+
+fn stopped_stack<'a>(state: &'a State, volume: &str) -> Option<&'a str> {
+    state.volumes.get(volume)?.copy.as_ref()?.stack.as_deref()
+}
+
+/// Returns the tasks of a stack's services, except on nodes that could not stop them.
+pub(crate) fn of_stack(state: &State, stack: &str) -> Vec<Arc<Task>> {
+    let services = state.stack_services(stack);
+    let tasks = services.flat_map(|service| state.service_tasks(&service.id));
+    (tasks.filter(|task| !state.is_status_stale(task)).cloned()).collect()
 }
 
 /// Returns the node that a volume is being moved to.
@@ -166,12 +188,17 @@ fn destination<'a>(state: &'a State, volume: &str) -> Option<&'a NodeId> {
 }
 
 /// Returns the tasks that the copy of a volume stops: its [`users`] or, for a move, everything that
-/// is [`moving`].
+/// is [`moving`], and the stack that stops for it.
 pub fn affected(state: &State, volume: &str) -> Vec<Arc<Task>> {
-    match destination(state, volume) {
+    let mut tasks = match destination(state, volume) {
         Some(to) => moving(state, volume, to),
         None => users(state, volume),
+    };
+    if let Some(stack) = stopped_stack(state, volume) {
+        let others = of_stack(state, stack).into_iter();
+        tasks.extend(others.filter(|task| !mounts(state, task, volume)));
     }
+    tasks
 }
 
 /// Returns the tasks that move with a volume: its [`users`], and those that must share their node.

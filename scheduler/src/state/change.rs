@@ -17,6 +17,7 @@ use wharfie_model::http_route::{AcmeAccount, HostCertificate, LocalAuthority};
 use wharfie_model::id::{ContainerId, NetworkId, NodeId, ServiceId, TaskId};
 use wharfie_model::network::Network;
 use wharfie_model::node::Node;
+use wharfie_model::operation::Operation;
 use wharfie_model::plugin::Plugin;
 use wharfie_model::service::Service;
 use wharfie_model::slot::Slot;
@@ -94,6 +95,8 @@ pub enum Change {
     SetRepository(Option<Arc<Repository>>),
     SetPlugin(Arc<Plugin>),
     RemovePlugin(String),
+    /// Also drops the oldest ended operations beyond the limit.
+    SetOperation(Arc<Operation>),
 
     SetTask(Arc<Task>),
     RemoveTask(TaskId),

@@ -38,6 +38,7 @@ impl State {
             unclean_stops: Arc::default(),
             address_cursors: Arc::default(),
             alerts: Arc::default(),
+            operations: Arc::default(),
             answers: Arc::default(),
             // Another repository gets a backup anyway.
             repository: None,

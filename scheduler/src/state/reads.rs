@@ -81,6 +81,7 @@ impl State {
             address_cursors: Arc::default(),
             alerts: Arc::default(),
             repository: None,
+            operations: Arc::default(),
             answers: Arc::default(),
             steady_since: watcher.field(&before.steady_since, &self.steady_since),
             cluster: watcher.field(&before.cluster, &self.cluster),

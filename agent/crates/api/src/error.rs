@@ -236,6 +236,8 @@ fn command_error_status(error: &CommandError) -> StatusCode {
         | CommandError::VolumeChanged { .. }
         | CommandError::VolumeInUse { .. }
         | CommandError::VolumeNotCopied { .. }
+        | CommandError::VolumeNotMoved { .. }
+        | CommandError::OperationInProgress { .. }
         | CommandError::OverBudget(BudgetError::TooSmall { .. })
         | CommandError::NodeHasData { .. }
         | CommandError::HostPath(_)

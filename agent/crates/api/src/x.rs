@@ -24,6 +24,7 @@ mod ingress;
 mod jobs;
 mod linked_paths;
 pub(crate) mod login;
+pub(crate) mod operations;
 mod overview;
 mod plan;
 mod port_forward;

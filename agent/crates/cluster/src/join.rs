@@ -105,6 +105,8 @@ impl From<Reply> for LeaveProgress {
             | Reply::NetworkCreated { .. }
             | Reply::JobRequested { .. }
             | Reply::Rebalancing(_)
+            | Reply::OperationStarted { .. }
+            | Reply::OperationsCanceled { .. }
             | Reply::Done => Self::Standalone,
         }
     }

@@ -411,6 +411,27 @@ impl ManagerHandle {
         self.raft_status_rx.clone()
     }
 
+    /// Runs a duty in each term in which this member is the leader, and cancels it when that term ends. Returns when the
+    /// manager stops.
+    pub async fn while_leader<F: Future<Output = ()>>(&self, duty: impl Fn() -> F) {
+        let mut status = self.raft_status();
+        let term_of = |status: &Arc<RaftStatus>| status.is_leader.then_some(status.term);
+        loop {
+            let term = term_of(&status.borrow_and_update());
+            let serve = async {
+                if term.is_some() {
+                    duty().await;
+                }
+                std::future::pending::<()>().await;
+            };
+            let ends = async { status.wait_for(|now| term_of(now) != term).await.is_ok() };
+            tokio::select! {
+                () = serve => {}
+                is_running = ends => if !is_running { return },
+            }
+        }
+    }
+
     /// Returns the position in the replicated log, or `None` on a worker.
     pub async fn raft_progress(&self) -> Option<RaftProgress> {
         let (reply_tx, reply_rx) = oneshot::channel();

@@ -63,6 +63,11 @@ impl CliError {
         causes.any(|cause| matches!(cause.downcast_ref(), Some(ApiError::DryRun)))
     }
 
+    /// Returns whether the user has pressed Ctrl-C.
+    pub(crate) fn is_interrupt(&self) -> bool {
+        self.code == INTERRUPTED
+    }
+
     /// Returns whether one of the causes has this type.
     pub(crate) fn is<E: std::error::Error + 'static>(&self) -> bool {
         let mut causes = self.cause.iter().flat_map(anyhow::Error::chain);

@@ -47,6 +47,7 @@ mod exec_session;
 mod hosts;
 mod log;
 mod nodes;
+mod operation;
 mod plan;
 mod progress;
 mod project;

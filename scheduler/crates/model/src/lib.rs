@@ -52,6 +52,7 @@ pub mod network_options;
 pub mod node;
 pub mod node_health;
 pub mod notation;
+pub mod operation;
 pub mod plugin;
 pub mod pre_start;
 pub mod quantity;

@@ -132,7 +132,7 @@ pub struct Volume {
 }
 
 /// A copy of a volume's data that a manager is making.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeCopy {
     /// Chosen by the manager that makes the copy.
     pub id: String,
@@ -141,8 +141,12 @@ pub struct VolumeCopy {
     /// Whether the copy created the volume. If the data never arrives, the volume is removed again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub makes_volume: bool,
-    /// The copy fails unless the manager renews it by this time.
-    pub expires: Timestamp,
+    /// A stack whose services all stop for the copy, even if they do not mount the volume.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stack: Option<String>,
+    /// A copy from or to a client's file fails unless the manager renews it by this time. The copy of an
+    /// [operation](crate::operation) ends with that operation instead.
+    pub expires: Option<Timestamp>,
 }
 
 impl Volume {

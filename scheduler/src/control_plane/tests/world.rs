@@ -411,7 +411,6 @@ pub(crate) fn rollback_of(services: &[&str], to: Option<u64>) -> Command {
         services: services.iter().map(|name| (*name).to_owned()).collect(),
         to,
         by: "ann@n1".into(),
-        with_data: false,
     }
 }
 

@@ -26,7 +26,7 @@ const KEPT_RUNS: usize = 2;
 const MAX_STEPS: usize = 4;
 
 /// Advances all slots. Returns the time at which the next successor will have proven itself.
-pub(in crate::reconcile) fn pass(draft: &mut Draft<'_>) -> Option<Timestamp> {
+pub(crate) fn pass(draft: &mut Draft<'_>) -> Option<Timestamp> {
     let services: Vec<Arc<Service>> = draft.state().unsettled_services().cloned().collect();
     let (mut dependents, mut wake_at) = (Dependents::default(), None);
     for service in &services {

@@ -12,14 +12,16 @@ use wharfie_model::fencing::NodeLossPolicy;
 use wharfie_model::id::NodeId;
 use wharfie_model::image::ImagePin;
 use wharfie_model::node::Role;
+use wharfie_model::operation::Outcome;
 use wharfie_model::stack::Stack;
 use wharfie_model::task_report::Report;
 use wharfie_model::volume::{Volume, VolumeSpec};
 
 use super::fleet::Fleet;
+use super::operations::{complete, restore, start};
 use crate::backups::{self, before_update, failover};
 use crate::control_plane::CommandError;
-use crate::control_plane::command::{Command, CopyStep, DeployOptions, Force, Volumes};
+use crate::control_plane::command::{Command, DeployOptions, Force, Volumes};
 use crate::control_plane::tests::world::stack;
 use crate::plan::shared_storage;
 use crate::reconcile::volume_copies;
@@ -251,8 +253,10 @@ fn a_restore_is_reported_until_the_former_data_is_removed() {
     fleet.down(&node);
     fleet.command(Command::FenceNode { node }).unwrap();
     assert!(urgent(&fleet).is_empty());
-    let volumes = vec!["shop_data".to_owned()];
-    fleet.command(Command::SetVolumesAside { volumes }).unwrap();
+    let mut ids = IdGenerator::new([1; 32]);
+    let mut draft = Draft::new(&fleet.state, &mut ids, fleet.now);
+    failover::set_aside(&mut draft, &["shop_data".to_owned()]).unwrap();
+    fleet.change(|_| draft.into_changes());
     let aside = urgent(&fleet).concat().replace("restore/", "");
     let warnings = why::of(&fleet.state, "shop", "db").unwrap().warnings;
     assert!(
@@ -267,7 +271,6 @@ fn a_restore_is_reported_until_the_former_data_is_removed() {
     assert!(urgent(&fleet).is_empty());
 
     // Without a former copy, time ends the report.
-    let mut ids = IdGenerator::new([1; 32]);
     let mut draft = Draft::new(&fleet.state, &mut ids, fleet.now);
     volume_copies::finish(&mut draft, volume(&fleet), None);
     fleet.change(|_| draft.into_changes());
@@ -302,19 +305,12 @@ fn adopt(fleet: &mut Fleet, name: &str, node: &str) -> Result<(), String> {
 fn failed_over() -> (Fleet, String) {
     let mut fleet = restorable();
     fleet.down("n1");
-    let volumes = vec!["shop_data".to_owned()];
     fleet
         .command(Command::FenceNode { node: "n1".into() })
         .unwrap();
-    fleet.command(Command::SetVolumesAside { volumes }).unwrap();
-    let to = Some(NodeId::new("n2"));
-    for step in [CopyStep::Begin { to }, CopyStep::Finish([].into())] {
-        let (volume, copy) = ("shop_data".to_owned(), "c1".to_owned());
-        fleet
-            .command(Command::CopyVolume { volume, copy, step })
-            .unwrap();
-        fleet.settle();
-    }
+    let id = start(&mut fleet, restore("n1", "n2")).unwrap();
+    assert!(failover::due(&fleet.state).is_empty());
+    assert_eq!(complete(&mut fleet, id), Outcome::Succeeded);
     let aside = fleet
         .state
         .volumes

@@ -35,7 +35,7 @@ fn reports_anonymous_volumes(fleet: &mut Fleet, container: &str) {
 
 fn move_to_last_node(fleet: &mut Fleet, volume: &str) -> Result<(), CommandError> {
     let to = Some(NodeId::new("n3"));
-    for step in [CopyStep::Begin { to }, CopyStep::Finish([].into())] {
+    for step in [CopyStep::Begin { to }, CopyStep::Finish] {
         fleet.command(Command::CopyVolume {
             volume: volume.into(),
             copy: "c1".into(),

@@ -978,7 +978,7 @@ fn lost_data_comes_back_from_a_backup_or_from_a_copy() {
     let mut fleet = with_db("volume data");
     remove_node(&mut fleet, "n1", Force::Yes).unwrap();
     let to = Some(NodeId::new("n3"));
-    for step in [CopyStep::Begin { to }, CopyStep::Finish([].into())] {
+    for step in [CopyStep::Begin { to }, CopyStep::Finish] {
         let (volume, copy) = ("shop_data".to_owned(), "c1".to_owned());
         run(&mut fleet, Command::CopyVolume { volume, copy, step }).unwrap();
     }
@@ -1036,7 +1036,7 @@ fn a_replica_keeps_its_address_if_it_is_replaced_before_it_has_followed_its_volu
     let mut fleet = with_db("volume data");
     let known = db(&fleet).attachments[0].address;
     let to = Some(NodeId::new("n2"));
-    for step in [CopyStep::Begin { to }, CopyStep::Finish([].into())] {
+    for step in [CopyStep::Begin { to }, CopyStep::Finish] {
         let (volume, copy) = ("shop_data".to_owned(), "c1".to_owned());
         run(&mut fleet, Command::CopyVolume { volume, copy, step }).unwrap();
         fleet.node("n2", |node| node.availability = Availability::Pause);

@@ -235,7 +235,7 @@ fn act(fleet: &mut Fleet, action: Action, image: &str, settings: &str) {
             }
         }
         Action::FinishMoves => {
-            (1..4).for_each(|slot| drop(fleet.command(copy(slot, CopyStep::Finish([].into())))))
+            (1..4).for_each(|slot| drop(fleet.command(copy(slot, CopyStep::Finish))))
         }
         Action::Crash(slot) => crash(fleet, slot),
         Action::LoseNode(node) => fleet.down(node),

@@ -18,7 +18,7 @@ use wharfie_model::time::Timestamp;
 use crate::assignment::AssignmentInputs;
 use crate::control_plane::command::{Command, DeployOptions, Recreate};
 use crate::control_plane::tests::world::stack;
-use crate::control_plane::{CommandError, execute};
+use crate::control_plane::{CommandError, carry_out};
 use crate::reconcile::{observe, reconcile, restart, slot};
 use crate::state::draft::IdGenerator;
 use crate::state::load::LoadHistory;
@@ -182,7 +182,7 @@ impl Fleet {
 
     pub(super) fn command(&mut self, command: Command) -> Result<(), CommandError> {
         let mut draft = Draft::new(&self.state, &mut self.ids, self.now);
-        execute(&mut draft, command)?;
+        carry_out(&mut draft, command)?;
         let changes = draft.into_changes();
         self.change(|_| changes);
         Ok(())

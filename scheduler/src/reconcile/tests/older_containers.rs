@@ -168,7 +168,7 @@ fn the_source_of_a_move_can_be_adopted_if_the_destination_is_lost() {
     fleet.command(copy(CopyStep::Begin { to })).unwrap();
     fleet.node("n2", |node| node.availability = Availability::Pause);
     for command in [
-        copy(CopyStep::Finish([].into())),
+        copy(CopyStep::Finish),
         Command::RemoveNode {
             node: "n2".into(),
             force: Force::Yes,

@@ -93,7 +93,7 @@ fn containers_follow_a_moved_volume_and_the_old_copy_is_deleted() {
     let to = Some(other.clone());
     step(&mut fleet, CopyStep::Begin { to }).unwrap();
     assert_eq!(fleet.state.volumes[VOLUME].node(), Some(&home));
-    step(&mut fleet, CopyStep::Finish([].into())).unwrap();
+    step(&mut fleet, CopyStep::Finish).unwrap();
     assert_eq!(node_of_db(&fleet), Some(other.clone()));
     let volume = &fleet.state.volumes[VOLUME];
     assert_eq!(volume.node(), Some(&other));
@@ -109,7 +109,7 @@ fn the_old_copy_stays_while_the_containers_are_unplaced() {
     let to = Some(other.clone());
     step(&mut fleet, CopyStep::Begin { to }).unwrap();
     fleet.drain(other.as_str());
-    step(&mut fleet, CopyStep::Finish([].into())).unwrap();
+    step(&mut fleet, CopyStep::Finish).unwrap();
     assert_eq!(node_of_db(&fleet), None);
     let volume = &fleet.state.volumes[VOLUME];
     assert_eq!(volume.copies.on(&home), Some(CopyKind::Predecessor));
@@ -129,7 +129,7 @@ fn a_move_fails_and_keeps_the_data_if_its_destination_is_removed() {
     step(&mut fleet, CopyStep::Begin { to }).unwrap();
     let (node, force) = (other.to_string(), Force::Yes);
     fleet.command(Command::RemoveNode { node, force }).unwrap();
-    step(&mut fleet, CopyStep::Finish([].into())).unwrap_err();
+    step(&mut fleet, CopyStep::Finish).unwrap_err();
     fleet.settle();
     assert_eq!(node_of_db(&fleet), Some(home.clone()));
     let copies = Vec::from_iter(fleet.state.volumes[VOLUME].copies.managed());
@@ -145,7 +145,7 @@ fn a_volume_that_is_removed_during_or_after_a_move_is_deleted_on_both_nodes() {
         if is_finished {
             // Its containers wait, so the old copy stays.
             fleet.drain(other.as_str());
-            step(&mut fleet, CopyStep::Finish([].into())).unwrap();
+            step(&mut fleet, CopyStep::Finish).unwrap();
         }
         let mut volume = fleet.state.volumes[VOLUME].clone();
         Arc::make_mut(&mut volume).removing = true;
@@ -171,7 +171,7 @@ fn a_copy_that_is_not_renewed_fails_and_is_deleted() {
     let volume = &fleet.state.volumes[VOLUME];
     assert_eq!(volume.node(), Some(&home));
     assert_eq!(obsolete(&fleet), [&other]);
-    let late = step(&mut fleet, CopyStep::Finish([].into()));
+    let late = step(&mut fleet, CopyStep::Finish);
     assert!(matches!(late, Err(CommandError::CopyExpired { .. })));
     let again = step(&mut fleet, CopyStep::Begin { to: Some(other) });
     assert!(matches!(again, Err(CommandError::VolumeNotCopied { .. })));
@@ -220,7 +220,7 @@ fn a_volume_without_its_data_is_removed_again() {
     volume_deleted(&mut fleet, &node);
     assert!(fleet.state.volumes.is_empty());
     step(&mut fleet, CopyStep::Begin { to }).unwrap();
-    step(&mut fleet, CopyStep::Finish([].into())).unwrap();
+    step(&mut fleet, CopyStep::Finish).unwrap();
     assert_eq!(fleet.state.volumes[VOLUME].node(), Some(&node));
     // The next copy fails, and the volume stays.
     step(&mut fleet, CopyStep::Begin { to: Some(node) }).unwrap();
@@ -334,7 +334,7 @@ fn a_borrower_stops_for_a_restore_after_its_source_is_gone() {
         let to = Some(home.clone());
         step(&mut fleet, CopyStep::Begin { to }).unwrap();
         assert_eq!(fleet.serving("web"), "");
-        step(&mut fleet, CopyStep::Finish([].into())).unwrap();
+        step(&mut fleet, CopyStep::Finish).unwrap();
         assert_eq!(fleet.serving("web"), "1:v2");
     }
 }
@@ -355,7 +355,7 @@ fn a_created_container_stays_created_and_starts_only_after_a_copy() {
     fleet.settle();
     step(&mut fleet, CopyStep::Begin { to: Some(home) }).unwrap();
     assert!(!is_delayed(&fleet));
-    step(&mut fleet, CopyStep::Finish([].into())).unwrap();
+    step(&mut fleet, CopyStep::Finish).unwrap();
     assert_eq!(runs(&fleet, &container), [TaskState::Ready]);
     step(&mut fleet, CopyStep::Begin { to: None }).unwrap();
     start(&mut fleet, &container);
@@ -387,7 +387,7 @@ fn a_created_migration_stays_created_beside_its_completed_predecessor() {
         let to = (nodes.into_iter()).find(|node| moves && created.node.as_ref() != Some(node));
         step(&mut fleet, CopyStep::Begin { to }).unwrap();
         assert!(!is_delayed(&fleet));
-        step(&mut fleet, CopyStep::Finish([].into())).unwrap();
+        step(&mut fleet, CopyStep::Finish).unwrap();
         assert_eq!(runs(&fleet, &created.container), [TaskState::Ready]);
         fleet.up(&text("m2"));
         assert_eq!(runs(&fleet, &created.container), [TaskState::Complete]);
@@ -412,9 +412,7 @@ fn a_move_fails_if_anonymous_volumes_are_reported_during_the_copy() {
     status.anonymous_volumes = true;
     fleet.change(|_| vec![Change::Observe(db.id, status)]);
     fleet.settle();
-    let error = fleet
-        .command(copy(CopyStep::Finish([].into())))
-        .unwrap_err();
+    let error = fleet.command(copy(CopyStep::Finish)).unwrap_err();
     assert!(error.to_string().contains("anonymous volumes"), "{error}");
 }
 
@@ -495,7 +493,7 @@ fn volumes_are_grouped_through_the_containers_that_write_to_them() {
 #[test]
 fn the_volumes_of_a_copy_are_renewed_and_ended_together() {
     for (last, has_moved) in [
-        (CopyStep::Finish([].into()), true),
+        (CopyStep::Finish, true),
         (CopyStep::Abort, false),
         (CopyStep::Renew, false),
     ] {
@@ -525,18 +523,4 @@ fn the_volumes_of_a_copy_are_renewed_and_ended_together() {
                 .all(|volume| volume.node() == node.as_ref())
         );
     }
-}
-
-/// The cluster's state may be backed up, or its manager may crash, after any command.
-#[test]
-fn a_restore_and_its_snapshot_are_recorded_together() {
-    let mut fleet = Fleet::new("n1");
-    fleet.up("db v1 volume data");
-    let to = Some(NodeId::new("n1"));
-    step(&mut fleet, CopyStep::Begin { to }).unwrap();
-    let snapshots = [(VOLUME.to_owned(), "1a2b3c4d".to_owned())];
-    step(&mut fleet, CopyStep::Finish(snapshots.into())).unwrap();
-    let status = fleet.state.volumes[VOLUME].backup_status();
-    assert!(status.restored_at.is_some());
-    assert_eq!(status.restored_from.as_deref(), Some("1a2b3c4d"));
 }

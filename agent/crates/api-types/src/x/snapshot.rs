@@ -80,8 +80,10 @@ pub struct DataRollbackRequest {
 pub struct DataRollback {
     pub deployment: u64,
     pub volumes: Vec<RestoredVolume>,
-    /// The services that were running when the snapshots were taken.
-    pub running: BTreeSet<String>,
+    /// The services that have been started, if the earlier deployment has them. Empty in a preview.
+    pub services: BTreeSet<String>,
+    /// A revision of the state that contains the rollback.
+    pub revision: u64,
 }
 
 /// `POST /x/host/snapshots`

@@ -68,9 +68,6 @@ pub struct DownRequest {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ServicesRequest {
-    /// For a rollback: the volumes have been restored.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub with_data: bool,
     /// Empty for all.
     pub services: Vec<String>,
     /// Timeout in seconds.

@@ -369,6 +369,10 @@ described_endpoints! {
         MoveVolumes = POST "/x/volumes/move",
             state: Lookup, node: Manager, token: Deny, session: Deny, peer: Deny,
             request: Json<MoveRequest>, response: Empty;
+        /// Cancels the moves, restores and rollbacks of the given volumes, and describes them.
+        CancelOperations = POST "/x/operations/cancel",
+            state: Lookup, node: Manager, token: Deny, session: Deny, peer: Deny,
+            request: Json<Vec<String>>, response: Json<Vec<String>>;
         /// Uses the data that a node already has for a volume or a host path.
         AdoptData = POST "/x/volumes/adopt",
             state: Lookup, node: Manager, token: Deny, session: Deny, peer: Deny,
@@ -401,7 +405,7 @@ described_endpoints! {
         RestoreSnapshots = POST "/x/snapshots/restore",
             state: Lookup, node: Manager, token: Deny, session: Deny, peer: Deny,
             request: Json<RestoreRequest>, response: Json<Vec<RestoredVolume>>;
-        /// Restores a stack's volumes from the snapshots before an update.
+        /// Rolls a stack back, and restores its volumes from the snapshots before the update.
         RollBackData { name } = POST "/x/stacks/{name}/restore",
             state: Lookup, node: Manager, token: Deny, session: Deny, peer: Deny,
             request: Json<DataRollbackRequest>, response: Json<DataRollback>;

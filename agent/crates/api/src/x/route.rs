@@ -75,7 +75,8 @@ pub(crate) async fn data(
     dispatch! { endpoint, request;
         E::BackUpVolume { name } => volumes::back_up(&context, &request, name).await,
         E::RestoreVolume { name } => volumes::restore(&context, request, name).await,
-        E::MoveVolumes => volumes::relocate::run(&context, request).await,
+        E::MoveVolumes => volumes::relocate::run(&context, request.json().await?).await,
+        E::CancelOperations => super::operations::cancel(&context, request.json().await?).await,
         E::AdoptData => volumes::adopt(&context, request).await,
         E::DiscardData => volumes::discard(&context, request).await,
         E::InspectRepository => backups::inspect(&context),
@@ -84,7 +85,7 @@ pub(crate) async fn data(
         E::ListSnapshots => backups::list(&context).await,
         E::TakeSnapshots => backups::create(&context, request.json().await?).await,
         E::RestoreSnapshots => snapshots::restore::run(&context, request.json().await?).await.map(Json),
-        E::RollBackData { name } => snapshots::before_update::restore(&context, name, request.json().await?).await.map(Json),
+        E::RollBackData { name } => snapshots::before_update::restore(&context, name, request).await.map(Json),
         E::ForwardPort { id } => super::port_forward::forward(context, request, id).await,
         E::ImageFiles => images::files(&context, &request).await,
         E::ImageArchive => images::save(context, &request),

@@ -14,6 +14,7 @@ use wharfie_model::task::{Task, TaskState};
 use wharfie_runtime::spec::parse_signal;
 
 use super::deploy::user_of;
+use super::operations;
 use crate::docker::lookup;
 use crate::endpoint::body::Json;
 use crate::error::{EngineError, bad_request};
@@ -43,6 +44,7 @@ pub(super) async fn down(
     name: &str,
 ) -> ApiResult<Json<Accepted>> {
     let body: DownRequest = request.json().await?;
+    operations::wait_for_transfer(context, name).await?;
     let volumes = if body.volumes && body.keep_named_volumes {
         Volumes::DeleteAnonymous
     } else {
@@ -92,6 +94,7 @@ async fn read_current(
     stack: &str,
 ) -> Result<ServicesRequest, EngineError> {
     let body: ServicesRequest = request.json().await?;
+    operations::wait_for_stack(context, stack).await?;
     let base = body.planned_base.as_ref();
     if base.is_some_and(|base| *base != plan::base(&context.state(), stack)) {
         let stack = stack.to_owned();
@@ -208,7 +211,6 @@ fn command(
             services: body.services,
             to: body.to,
             by,
-            with_data: body.with_data,
         },
         Action::PauseRollout => Command::PauseRollout {
             stack,

@@ -1,13 +1,13 @@
 //! `/x/volumes…`: copies the data of volumes, for backups, restores and moves.
 //!
-//! The manager that gets the request coordinates the copy:
+//! For a client's file, the manager that gets the request coordinates the copy:
 //!
 //! ```text
 //! [`CopyLease`] stops the containers ─► node with the data ══ archive ══► client ─► they start
 //! ```
 //!
 //! For a backup, containers go on if they can be paused, or have commands that make their files consistent.
-//! A [move](relocate) copies most of the data before it stops them.
+//! Moves and the restores of snapshots are [operations](super::operations).
 
 mod hooks;
 mod host;
@@ -17,8 +17,8 @@ pub(super) mod prefetch;
 mod quiet;
 pub(super) mod relocate;
 pub(crate) mod snapshots;
-mod transfer;
-mod users;
+pub(super) mod transfer;
+pub(super) mod users;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,8 +27,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream;
-use http::StatusCode;
 use scheduler::control_plane::{Command, find_node};
+use scheduler::operations::moves::check_single_copy;
 use scheduler::reconcile::{disruption, volume_copies};
 use scheduler::state::State;
 use tokio::sync::{Mutex, MutexGuard};
@@ -172,7 +172,7 @@ pub(super) async fn open(
     let mut lease = None;
     if let Some((first, others)) = stopped.split_first() {
         users.check_restartable(&state, first, node)?;
-        lease = Some(CopyLease::begin(context, first, others, None).await?);
+        lease = Some(CopyLease::begin(context, first, others, None, &users).await?);
     }
     drop(turn);
     // A lease does not stop jobs.
@@ -189,7 +189,7 @@ pub(super) async fn open(
     };
     let chunks = read_from(context, node, first, request).await?;
     Ok(match lease {
-        Some(lease) => lease.until_end_of(chunks, users),
+        Some(lease) => lease.until_end_of(chunks),
         None => chunks,
     })
 }
@@ -277,19 +277,15 @@ pub(super) async fn restore(
     wait_for_cleanup(context, name, node).await;
     let users = VolumeUsers::of(context, &[name.to_owned()]).await;
     users.check_restartable(&state, name, node)?;
-    let lease = CopyLease::begin(context, name, &[], Some(node.clone())).await?;
+    let lease = CopyLease::begin(context, name, &[], Some(node.clone()), &users).await?;
     let chunks = request.take_body().into_data_stream().boxed();
-    let restored = match write_to(context, node, name, lease.watch(chunks)).await {
-        Ok(()) => lease.finish([].into()).await,
-        Err(error) => {
-            lease.abort().await;
-            // A volume that was created for the data is removed in that case.
-            wait_for_cleanup(context, name, node).await;
-            Err(error)
-        }
-    };
-    users.resume(context).await;
-    restored?;
+    if let Err(error) = write_to(context, node, name, lease.watch(chunks)).await {
+        lease.abort().await;
+        // A volume that was created for the data is removed in that case.
+        wait_for_cleanup(context, name, node).await;
+        return Err(error);
+    }
+    lease.finish().await?;
     Ok(Empty)
 }
 
@@ -335,20 +331,6 @@ pub(super) fn node_id(context: &Context, name: &str) -> Result<NodeId, EngineErr
     Ok(match name {
         "self" => context.node.clone(),
         name => find_node(&context.state(), name)?.id.clone(),
-    })
-}
-
-/// Rejects a global service's volume, because one node's data would be mistaken for all of it.
-fn check_single_copy(state: &State, name: &str) -> Result<(), EngineError> {
-    if (state.volumes.get(name)).is_none_or(|volume| !volume.copies.has_several()) {
-        return Ok(());
-    }
-    Err(EngineError::Hinted {
-        status: StatusCode::CONFLICT,
-        message: format!("several nodes have their own data in volume {name}"),
-        hint: Some(format!(
-            "Copy the files of each node with `wharfie cp --index N`. If no global service mounts it anymore, select one node's data with `wharfie volume adopt {name} NODE`."
-        )),
     })
 }
 

@@ -76,31 +76,55 @@ pub(super) async fn change_versions(
     }
     let path = stack_path(&project, &format!("/{verb}"));
     let accepted = deploy::send_request(&client, Method::POST, &path, &request).await?;
-    let mut status_diff = StatusDiff::new(&before, Intent::Up);
-    if !request.services.is_empty() {
-        status_diff = status_diff.only(&request.services);
+    let (revision, services) = (accepted.revision, &request.services);
+    let ignores_old_failures = verb == "rollback" && services.is_empty();
+    wait_for_versions(
+        context,
+        &client,
+        title,
+        &before,
+        revision,
+        services,
+        ignores_old_failures,
+    )
+    .await
+}
+
+/// Waits until these services, or all, run the versions that they have in this revision.
+async fn wait_for_versions(
+    context: &Context,
+    client: &Client,
+    title: &'static str,
+    before: &StackStatus,
+    revision: u64,
+    services: &[String],
+    ignores_old_failures: bool,
+) -> CommandResult {
+    let mut status_diff = StatusDiff::new(before, Intent::Up);
+    if !services.is_empty() {
+        status_diff = status_diff.only(services);
     }
     let mut progress = context.progress(title);
-    let versions = converge::DeployedVersions::of(&request.services);
+    let versions = converge::DeployedVersions::of(services);
     let converging = converge::converge(
-        &client,
-        &project,
-        accepted.revision,
+        client,
+        &before.name,
+        revision,
         &mut status_diff,
         &mut progress,
         |stack| {
             versions.observe(stack);
-            if verb == "rollback" && request.services.is_empty() {
-                converge::settled(&converge::without_old_failures(&before, stack), &[])
+            if ignores_old_failures {
+                converge::settled(&converge::without_old_failures(before, stack), services)
             } else {
-                converge::settled(stack, &request.services)
+                converge::settled(stack, services)
             }
         },
     );
     let (convergence, status) = deploy::interruptible(converging).await?;
-    deploy::print_new_warnings(&before, &status);
+    deploy::print_new_warnings(before, &status);
     versions.check(&convergence, &status)?;
-    deploy::finish(&client, &convergence, &status).await
+    deploy::finish(client, &convergence, &status).await
 }
 
 /// Refuses a rollback of the whole stack that would remove or change an orphan. The history covers

@@ -142,7 +142,6 @@ async fn roll_back(context: &Context, name: ServiceName, by: String) -> ApiResul
         services: vec![name.service],
         to: None,
         by,
-        with_data: false,
     };
     context.command(command).await?;
     response::json(&UpdateResponse { warnings: None })

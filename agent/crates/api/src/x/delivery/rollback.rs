@@ -117,7 +117,7 @@ pub(in crate::x) async fn prefetch(
             .pop_first()
         {
             return Err(EngineError::Conflict(format!(
-                "cannot get image {}, so no data was discarded: {error}",
+                "cannot get image {} of the earlier deployment: {error}",
                 image.image
             )));
         }

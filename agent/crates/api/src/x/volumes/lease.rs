@@ -1,4 +1,5 @@
-//! A lease to copy the data of one or more volumes while their containers are stopped.
+//! A lease to copy the data of volumes from or to a client's file, while their containers are stopped. However it ends,
+//! the containers return to their previous state.
 //!
 //! ```text
 //! begin ─► renewed every 10 s ─► finish: the volume is where the data is now
@@ -26,23 +27,19 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 use wharfie_cluster::manager::ManagerHandle;
-use wharfie_model::id::NodeId;
+use wharfie_model::id::{ContainerId, NodeId};
+use wharfie_model::operation::Interrupted;
 use wharfie_model::volume::VolumeCopy;
 use wharfie_sys::tasks;
 
 use super::host::Chunks;
-use super::users::VolumeUsers;
+use super::users::{self, STALL_TIMEOUT, STOP_TIMEOUT, VolumeUsers};
 use crate::Context;
 use crate::docker::lifecycle::wait_for_state;
 use crate::error::EngineError;
 
 const RENEW_INTERVAL: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// Databases may need minutes to stop.
-const STOP_TIMEOUT: Duration = Duration::from_secs(600);
-/// Timeout for a stalled transfer. A client that reads no data for this long must not keep
-/// containers stopped.
-const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// This process's part of a copy ID, which has the form `NODE/PROCESS/RANDOM`.
 static PROCESS: LazyLock<String> = LazyLock::new(random_id);
@@ -59,6 +56,7 @@ pub(super) struct CopyLease {
     /// When data was last transferred; `None` while there is none to transfer.
     progress_tx: watch::Sender<Option<Instant>>,
     is_finished: bool,
+    containers: BTreeMap<ContainerId, Interrupted>,
 }
 
 impl CopyLease {
@@ -68,6 +66,7 @@ impl CopyLease {
         volume: &str,
         others: &[String],
         to: Option<NodeId>,
+        users: &VolumeUsers,
     ) -> Result<Self, EngineError> {
         let copy = format!("{}/{}/{}", context.node, *PROCESS, random_id());
         let command = |step| Command::CopyVolume {
@@ -95,6 +94,7 @@ impl CopyLease {
             lost,
             progress_tx,
             is_finished: false,
+            containers: users.interrupted(),
         };
         // The request may be cancelled while the command is under way. The lease must outlive the command, so that its
         // abort comes afterwards.
@@ -149,53 +149,44 @@ impl CopyLease {
 
     /// Forwards data like [`Self::watch`]. The stream ends once the containers are running again;
     /// they also start if it is dropped. It fails if they may have run during the copy.
-    pub(super) fn until_end_of(self, chunks: Chunks, users: VolumeUsers) -> Chunks {
-        let state = (self.watch(chunks).fuse().boxed(), self, users);
-        let next = |(mut chunks, lease, users): (Chunks, Self, VolumeUsers)| async move {
+    pub(super) fn until_end_of(self, chunks: Chunks) -> Chunks {
+        let state = (self.watch(chunks).fuse().boxed(), self);
+        let next = |(mut chunks, lease): (Chunks, Self)| async move {
             if let Some(chunk) = chunks.next().await {
-                return Some((chunk, (chunks, lease, users)));
+                return Some((chunk, (chunks, lease)));
             }
-            let context = lease.context.clone();
             // If the leader's clock has jumped, the lease may have expired since its last renewal.
-            if let Err(error) = context
-                .manager
-                .command(lease.command(CopyStep::Renew))
-                .await
-            {
-                return Some((Err(io::Error::other(error)), (chunks, lease, users)));
+            let renew = lease.command(CopyStep::Renew);
+            if let Err(error) = lease.context.manager.command(renew).await {
+                return Some((Err(io::Error::other(error)), (chunks, lease)));
             }
             lease.abort().await;
-            users.resume(&context).await;
             None
         };
         futures::stream::unfold(state, next).boxed()
     }
 
-    /// Ends a failed copy or a backup, and waits until this manager's state reflects that.
-    pub(super) async fn abort(mut self) {
-        let command = self.command(CopyStep::Abort);
+    /// Ends a failed copy or a backup, and waits until the containers are running again.
+    pub(super) async fn abort(self) {
         // If there is no response, the leader ends the copy when the lease expires.
-        if let Ok(answer) = self.context.manager.command(command).await {
-            self.is_finished = true;
-            let is_known = |state: &State| (state.version >= answer.revision).then_some(());
-            // Fails when this node shuts down.
-            let _ = wait_for_state(&self.context, is_known).await;
-        }
+        let _ = self.end(CopyStep::Abort).await;
     }
 
-    /// Ends a copy whose data is complete on its node, and waits until this manager's state reflects that.
-    /// See [`CopyStep::Finish`] for `snapshots`.
-    pub(super) async fn finish(
-        mut self,
-        snapshots: BTreeMap<String, String>,
-    ) -> Result<(), EngineError> {
-        let finish = self.command(CopyStep::Finish(snapshots));
-        let revision = self.context.manager.command(finish).await?.revision;
-        self.is_finished = true;
-        wait_for_state(&self.context, |state| {
-            (state.version >= revision).then_some(())
-        })
+    /// Ends a copy whose data is complete on its node, and waits until the containers are running again.
+    pub(super) async fn finish(self) -> Result<(), EngineError> {
+        self.end(CopyStep::Finish).await
+    }
+
+    async fn end(mut self, step: CopyStep) -> Result<(), EngineError> {
+        let volumes = Vec::from_iter(self.volumes().cloned());
+        end(
+            &self.context,
+            self.command(step),
+            &volumes,
+            &self.containers,
+        )
         .await?;
+        self.is_finished = true;
         Ok(())
     }
 
@@ -222,12 +213,27 @@ impl Drop for CopyLease {
         if self.is_finished || Handle::try_current().is_err() {
             return;
         }
-        let (manager, abort) = (self.context.manager.clone(), self.command(CopyStep::Abort));
+        let (context, abort) = (self.context.clone(), self.command(CopyStep::Abort));
+        let volumes = Vec::from_iter(self.volumes().cloned());
+        let containers = std::mem::take(&mut self.containers);
         tasks::spawn(async move {
             // If there is no response, the leader ends the copy when the lease expires.
-            let _ = manager.command(abort).await;
+            let _ = end(&context, abort, &volumes, &containers).await;
         });
     }
+}
+
+/// Sends the last step of a copy, and resumes its containers.
+async fn end(
+    context: &Context,
+    step: Command,
+    volumes: &[String],
+    containers: &BTreeMap<ContainerId, Interrupted>,
+) -> Result<(), EngineError> {
+    let revision = context.command(step).await?.revision;
+    wait_for_state(context, |state| (state.version >= revision).then_some(())).await?;
+    users::resume(context, volumes, containers).await;
+    Ok(())
 }
 
 /// Returns whether a copy that has begun can read the data, or `None` while its containers stop.

@@ -13,7 +13,7 @@ use crate::x::delivery::prefetch;
 use crate::x::image_resolution::images_of;
 
 /// Fails if a running container could not start on the node.
-pub(super) async fn images(
+pub(in crate::x) async fn images(
     context: &Context,
     tasks: &[Arc<Task>],
     to: &NodeId,

@@ -5,14 +5,17 @@
 //!        ═══ archive ═══►         ═══ archive ═►
 //! ```
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt as _;
+use scheduler::reconcile::{slot, volume_copies};
 use tokio::io::{AsyncBufReadExt as _, Lines};
 use tokio::sync::mpsc;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::io::StreamReader;
 use tracing::info;
@@ -22,15 +25,52 @@ use wharfie_sys::body::Body;
 use wharfie_sys::error_chain::ErrorChain;
 
 use super::host::{CHUNK_QUEUE_LEN, Chunks};
-use super::lease::CopyLease;
 use super::passes;
+use super::users::STALL_TIMEOUT;
 use crate::error::EngineError;
 use crate::{Context, proxy, response};
 
+/// The limit for passes while the containers run.
+const MAX_EARLY_PASSES: usize = 8;
+/// After a pass this short, another one would save less than it takes to start a container.
+const SHORT_PASS: Duration = Duration::from_millis(200);
+
 type BodySender = mpsc::Sender<io::Result<Bytes>>;
 
+/// Copies the volumes while they are in use, until the passes no longer get much shorter.
+pub(in crate::x) async fn precopy(
+    context: &Arc<Context>,
+    from: &BTreeMap<String, NodeId>,
+    to: &NodeId,
+) -> Result<Vec<Transfer>, EngineError> {
+    let mut transfers = Vec::new();
+    for (name, node) in from {
+        transfers.push(Transfer::open(context, name, node, to).await?);
+    }
+    let is_in_use = |name: &String| {
+        let users = volume_copies::moving(&context.state(), name, to);
+        users.iter().any(|task| slot::is_live(task))
+    };
+    let mut previous = Duration::MAX;
+    for _ in 0..MAX_EARLY_PASSES {
+        if !from.keys().any(is_in_use) {
+            break;
+        }
+        let start = Instant::now();
+        for transfer in &mut transfers {
+            transfer.precopy().await?;
+        }
+        let took = start.elapsed();
+        if took < SHORT_PASS || took > previous / 4 * 3 {
+            break;
+        }
+        previous = took;
+    }
+    Ok(transfers)
+}
+
 /// Two open requests. Dropping them cancels the copy.
-pub(super) struct Transfer {
+pub(in crate::x) struct Transfer {
     volume: String,
     /// The names of the source and the destination.
     nodes: [String; 2],
@@ -42,7 +82,7 @@ pub(super) struct Transfer {
 }
 
 impl Transfer {
-    pub(super) async fn open(
+    async fn open(
         context: &Arc<Context>,
         volume: &str,
         from: &NodeId,
@@ -80,13 +120,12 @@ impl Transfer {
     }
 
     /// Copies what has changed while the volume is in use. Returns when it is on the destination's disk.
-    pub(super) async fn precopy(&mut self) -> Result<(), EngineError> {
+    async fn precopy(&mut self) -> Result<(), EngineError> {
         self.run(CopyPass::Early).await
     }
 
     /// Copies the rest. Returns when the destination has the volume.
-    pub(super) async fn finish(mut self, lease: &CopyLease) -> Result<(), EngineError> {
-        self.chunks = lease.watch(self.chunks);
+    pub(in crate::x) async fn finish(mut self) -> Result<(), EngineError> {
         self.run(CopyPass::Last).await
     }
 
@@ -95,8 +134,10 @@ impl Transfer {
         let _ = self.pass_tx.send(Ok(response::json_line(&pass))).await;
         let (volume, [from, to]) = (&self.volume, &self.nodes);
         let (start, mut bytes) = (Instant::now(), 0);
+        // The source sends nothing between the early passes, and no container waits for those.
+        let patience = (pass == CopyPass::Last).then_some(STALL_TIMEOUT);
         let text = tokio::select! {
-            Err(error) = forward(&mut self.chunks, &mut self.chunk_tx, &mut bytes) => {
+            Err(error) = forward(&mut self.chunks, &mut self.chunk_tx, &mut bytes, patience) => {
                 let error = ErrorChain(&error);
                 format!("cannot read volume {volume} on node {from}, where it stays: {error}")
             }
@@ -118,11 +159,17 @@ async fn forward(
     chunks: &mut Chunks,
     chunk_tx: &mut Option<BodySender>,
     bytes: &mut usize,
+    patience: Option<Duration>,
 ) -> io::Result<()> {
     if let Some(sender) = chunk_tx {
-        while let Ok(permit) = sender.reserve().await
-            && let Some(chunk) = chunks.next().await
-        {
+        loop {
+            let next = async { Some((sender.reserve().await.ok()?, chunks.next().await?)) };
+            let next = timeout(patience.unwrap_or(Duration::MAX), next).await;
+            let Some((permit, chunk)) =
+                next.map_err(|_| io::Error::other("the transfer stalled"))?
+            else {
+                break;
+            };
             let chunk = chunk?;
             *bytes += chunk.len();
             permit.send(Ok(chunk));

@@ -12,6 +12,7 @@ use tokio::time::timeout;
 use tracing::warn;
 use wharfie_api_types::x::container::{ContainerDetails, FreezerState};
 use wharfie_model::id::{ContainerId, NodeId, TaskId};
+use wharfie_model::operation::Interrupted;
 use wharfie_model::task::{DesiredState, Task, TaskState};
 
 use crate::Context;
@@ -24,11 +25,15 @@ use crate::error::EngineError;
 /// the background.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// Databases may need minutes to stop.
+pub(in crate::x) const STOP_TIMEOUT: Duration = Duration::from_secs(600);
+/// A transfer that moves no data for this long must not keep containers stopped.
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(120);
+
 /// The exit code after SIGKILL.
 const KILLED: i32 = 137;
 
-pub(super) struct VolumeUsers {
-    volumes: Vec<String>,
+pub(in crate::x) struct VolumeUsers {
     users: BTreeMap<ContainerId, User>,
 }
 
@@ -47,20 +52,11 @@ impl VolumeUsers {
             .iter()
             .flat_map(|name| volume_copies::users(&state, name))
             .collect();
-        Self::among(context, volumes, tasks).await
+        Self::among(context, tasks).await
     }
 
-    /// Like [`Self::of`], but includes the containers that move with the users to this node.
-    pub(super) async fn of_move(context: &Context, volumes: &[String], to: &NodeId) -> Self {
-        let state = context.state();
-        let tasks: Vec<Arc<Task>> = volumes
-            .iter()
-            .flat_map(|name| volume_copies::moving(&state, name, to))
-            .collect();
-        Self::among(context, volumes, tasks).await
-    }
-
-    async fn among(context: &Context, volumes: &[String], tasks: Vec<Arc<Task>>) -> Self {
+    /// Like [`Self::of`], for the running ones of these tasks.
+    pub(in crate::x) async fn among(context: &Context, tasks: Vec<Arc<Task>>) -> Self {
         let state = context.state();
         let mut users = BTreeMap::new();
         for task in tasks {
@@ -80,10 +76,7 @@ impl VolumeUsers {
             };
             users.insert(task.container.clone(), user);
         }
-        Self {
-            volumes: volumes.to_vec(),
-            users,
-        }
+        Self { users }
     }
 
     pub(super) fn is_paused(&self, container: &ContainerId) -> bool {
@@ -96,7 +89,7 @@ impl VolumeUsers {
     }
 
     /// Refuses to stop containers on a node where they may not start again.
-    pub(super) fn check_restartable(
+    pub(in crate::x) fn check_restartable(
         &self,
         state: &State,
         volume: &str,
@@ -118,43 +111,48 @@ impl VolumeUsers {
         })
     }
 
-    /// Waits until the containers that a copy stopped are running again, and pauses the ones that
-    /// were paused before.
-    pub(super) async fn resume(self, context: &Context) {
-        let have_started = wait_for_state(context, |state| {
-            let mut volumes = self
-                .volumes
-                .iter()
-                .filter_map(|name| state.volumes.get(name));
-            let is_settled = |id| has_started(state, id) || stays_stopped(state, id);
-            (self.users.keys().all(is_settled)
-                || volumes.any(|volume| volume_copies::is_unreachable(state, volume)))
-            .then_some(())
-        });
-        // A container that does not start does not fail the copy; the client warns about it.
-        let _ = timeout(RESTART_TIMEOUT, have_started).await;
-        let state = context.state();
-        for (id, user) in &self.users {
-            // A scheduled backup has no client to warn.
-            if state
-                .tasks
-                .get(&user.run)
-                .is_some_and(|run| run.status.exit_code == Some(KILLED))
-            {
-                warn!(container = %id, "a container was killed for a copy of its volume, and may have lost data; check its `stop_grace_period`");
-            }
-            if !user.stays_paused {
-                continue;
-            }
-            let Ok(container) = lookup::container(&state, id.as_str()) else {
-                continue;
-            };
-            if container.task.id == user.run {
-                continue;
-            }
-            if let Err(error) = lifecycle::freeze(context, &state, &container).await {
-                warn!(container = %id, %error, "cannot pause a container again after a copy of its volume");
-            }
+    /// Returns the state that each container returns to.
+    pub(in crate::x) fn interrupted(&self) -> BTreeMap<ContainerId, Interrupted> {
+        let previous = |user: &User| Interrupted {
+            run: user.run.clone(),
+            was_paused: user.stays_paused,
+        };
+        let users = self.users.iter();
+        users
+            .map(|(id, user)| (id.clone(), previous(user)))
+            .collect()
+    }
+}
+
+/// Waits until the containers that a copy of these volumes has stopped are running again, and pauses the ones that were
+/// paused before.
+pub(in crate::x) async fn resume(
+    context: &Context,
+    volumes: &[String],
+    containers: &BTreeMap<ContainerId, Interrupted>,
+) {
+    let have_started = wait_for_state(context, |state| {
+        let mut volumes = volumes.iter().filter_map(|name| state.volumes.get(name));
+        let is_settled = |id| has_started(state, id) || stays_stopped(state, id);
+        (containers.keys().all(is_settled)
+            || volumes.any(|volume| volume_copies::is_unreachable(state, volume)))
+        .then_some(())
+    });
+    // A container that does not start does not fail the copy; the client warns about it.
+    let _ = timeout(RESTART_TIMEOUT, have_started).await;
+    let state = context.state();
+    for (id, previous) in containers {
+        // A scheduled backup has no client to warn.
+        let stopped = state.tasks.get(&previous.run);
+        if stopped.is_some_and(|run| run.status.exit_code == Some(KILLED)) {
+            warn!(container = %id, "a container was killed for a copy of its volume, and may have lost data; check its `stop_grace_period`");
+        }
+        if previous.was_paused
+            && let Ok(container) = lookup::container(&state, id.as_str())
+            && container.task.id != previous.run
+            && let Err(error) = lifecycle::freeze(context, &state, &container).await
+        {
+            warn!(container = %id, %error, "cannot pause a container again after a copy of its volume");
         }
     }
 }
@@ -173,9 +171,9 @@ fn has_started(state: &State, container: &ContainerId) -> bool {
     state
         .container(container)
         .is_none_or(|task| match task.status.state {
-            TaskState::Running | TaskState::Complete | TaskState::Failed | TaskState::Rejected => {
-                true
-            }
+            // A copy that ends early leaves containers that are still stopping.
+            TaskState::Running => task.desired == DesiredState::Running,
+            TaskState::Complete | TaskState::Failed | TaskState::Rejected => true,
             TaskState::New
             | TaskState::Pending
             | TaskState::Assigned

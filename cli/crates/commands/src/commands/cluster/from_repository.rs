@@ -358,6 +358,7 @@ async fn restore(
         attempts += 1;
         match snapshots::send_restore(client, &request).await {
             Ok(volumes) => snapshots::print_restored(&volumes),
+            Err(error) if error.is_interrupt() => return Err(error),
             Err(_) if !lost_volumes(client).await?.contains(name) => output::line(format!(
                 "Restored volume {name}; `wharfie rollout history` shows the time of its snapshot"
             )),

@@ -45,7 +45,8 @@ pub(super) struct Args {
 impl Args {
     pub(super) async fn run(self, client: &Client) -> CommandResult {
         let seconds = self.wait_timeout.filter(|it| *it > 0).unwrap_or(u64::MAX);
-        let draining = tokio::time::timeout(Duration::from_secs(seconds), self.drain(client));
+        let draining = VolumeMover::run(client, async |mover| self.drain(client, mover).await);
+        let draining = tokio::time::timeout(Duration::from_secs(seconds), draining);
         draining.await.map_err(|_| {
             let (node, waited) = (&self.node, plural(seconds, "second"));
             CliError::new(format!("node {node} is not empty after {waited}"))
@@ -56,9 +57,9 @@ impl Args {
         Ok(ExitCode::SUCCESS)
     }
 
-    async fn drain(&self, client: &Client) -> Result<(), CliError> {
+    async fn drain(&self, client: &Client, mover: &mut VolumeMover) -> Result<(), CliError> {
         if self.move_volumes {
-            self.move_all_volumes(client).await?;
+            self.move_all_volumes(client, mover).await?;
         }
         self.set_availability(client, Availability::Drain).await?;
         if self.wait {
@@ -68,7 +69,11 @@ impl Args {
         }
     }
 
-    async fn move_all_volumes(&self, client: &Client) -> Result<(), CliError> {
+    async fn move_all_volumes(
+        &self,
+        client: &Client,
+        mover: &mut VolumeMover,
+    ) -> Result<(), CliError> {
         let status = self.movable_status(client).await?;
         if client.is_dry_run() {
             (status.moves.iter()).for_each(|it| output::would(format!("move {}", describe(it))));
@@ -77,7 +82,7 @@ impl Args {
         if status.availability == Availability::Active {
             self.set_availability(client, Availability::Pause).await?;
         }
-        let (mut mover, mut announced) = (VolumeMover::default(), BTreeSet::new());
+        let mut announced = BTreeSet::new();
         loop {
             let status = self.movable_status(client).await?;
             if status.availability == Availability::Active {

@@ -157,8 +157,11 @@ impl MoveArgs {
         (context.stops)
             .watch(&client, Stopped::Any, FailedHook::Warns)
             .await?;
-        let mut mover = VolumeMover::default();
-        while !deploy::cancellable(mover.attempt(&client, &request)).await? {}
+        VolumeMover::run(&client, async |mover| {
+            while !mover.attempt(&client, &request).await? {}
+            Ok(())
+        })
+        .await?;
         for volume in &request.volumes {
             output::line(volume);
         }

@@ -15,9 +15,9 @@ use wharfie_sys::time_format::{rfc3339, rfc3339_seconds, unix_seconds};
 
 use crate::backup::RunningBefore;
 use crate::commands::{CommandResult, prune};
-use crate::deploy;
 use crate::error::CliError;
 use crate::project::Context;
+use crate::{deploy, operation};
 
 /// Take snapshots now, and store them in the backup repository
 #[derive(Debug, clap::Args)]
@@ -147,7 +147,13 @@ pub(in crate::commands) async fn send_restore(
     client: &Client,
     request: &RestoreRequest,
 ) -> Result<Vec<RestoredVolume>, CliError> {
-    deploy::cancellable(client.send_json(Method::POST, "/x/snapshots/restore", request)).await
+    let volumes = match &request.into {
+        _ if request.preview => &[],
+        Some(into) => std::slice::from_ref(into),
+        None => request.volumes.as_slice(),
+    };
+    let restore = client.send_json(Method::POST, "/x/snapshots/restore", request);
+    operation::wait(client, volumes, restore).await
 }
 
 pub(in crate::commands) fn print_restored(volumes: &[RestoredVolume]) {

@@ -1,23 +1,26 @@
 //! Takes local snapshots before an update, and restores them for `rollback --with-data`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use scheduler::backups::before_update;
+use scheduler::backups::before_update::{self, RollbackTarget};
 use scheduler::control_plane::command::{Command, DeployOptions};
 use scheduler::reconcile::volume_copies;
 use tracing::warn;
 use wharfie_api_types::x::snapshot::{
-    DataRollback, DataRollbackRequest, Destination, RestoredVolume, Source,
+    DataRollback, DataRollbackRequest, Destination, RestoredVolume,
 };
 use wharfie_distribution::follow::Deployer;
 use wharfie_model::backup::LocalSnapshot;
+use wharfie_model::operation::Goal;
 use wharfie_model::stack::Stack;
 
-use super::fetch::Fetched;
 use super::{node_name, refusal, take};
 use crate::error::EngineError;
+use crate::typed::JsonRequest;
 use crate::x::delivery::{deployment, rollback};
+use crate::x::deploy::user_of;
+use crate::x::operations;
 use crate::{Context, proxy};
 
 /// Returns the way in which a followed image is deployed.
@@ -41,8 +44,12 @@ pub(in crate::x) async fn take(
     stack: &Stack,
     options: &DeployOptions,
 ) -> Result<BTreeMap<String, LocalSnapshot>, EngineError> {
+    operations::wait_for_stack(context, &stack.name).await?;
+    let due = before_update::due(&context.state(), stack, options)?;
+    if !due.is_empty() {
+        operations::cancel_rollback(context, &stack.name).await?;
+    }
     let (state, mut taken) = (context.state(), BTreeMap::new());
-    let due = before_update::due(&state, stack, options)?;
     for names in volume_copies::consistency_groups(&state, &due) {
         let keep = names
             .iter()
@@ -66,29 +73,22 @@ pub(in crate::x) async fn take(
     Ok(taken)
 }
 
-/// `POST /x/stacks/{name}/restore`. The client stops the services first, so that the new version never
-/// sees the old data.
+/// `POST /x/stacks/{name}/restore`
 pub(in crate::x) async fn restore(
     context: &Arc<Context>,
     stack: &str,
-    request: DataRollbackRequest,
+    mut request: JsonRequest<DataRollbackRequest>,
 ) -> Result<DataRollback, EngineError> {
+    let by = user_of(context, &request);
+    let request: DataRollbackRequest = request.json().await?;
+    operations::wait_for_transfer(context, stack).await?;
     let state = context.state();
-    let target = before_update::rollback_target(&state, stack, request.to)?;
-    Box::pin(rollback::check_images(
-        context,
-        &state,
-        stack,
-        target.deployment,
-    ))
-    .await?;
-    let (mut volumes, mut copies) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
-    for (name, LocalSnapshot { node, at }) in &target.undone.snapshots {
+    let RollbackTarget { deployment, undone } =
+        before_update::rollback_target(&state, stack, request.to)?;
+    Box::pin(rollback::check_images(context, &state, stack, deployment)).await?;
+    let mut volumes = Vec::new();
+    for (name, LocalSnapshot { node, at }) in &undone.snapshots {
         proxy::volume_target(context, &state, node, name)?;
-        copies
-            .entry(node)
-            .or_default()
-            .push((name.clone(), Source::Local(*at)));
         volumes.push(RestoredVolume {
             volume: name.clone(),
             node: node_name(&state, node),
@@ -99,28 +99,21 @@ pub(in crate::x) async fn restore(
             warnings: Vec::new(),
         });
     }
+    let (mut revision, mut services) = (state.version, BTreeSet::new());
     if !request.preview {
-        Box::pin(rollback::prefetch(
-            context,
-            &state,
-            stack,
-            target.deployment,
-        ))
-        .await?;
-        let (names, mut fetched) = (
-            Vec::from_iter(target.undone.snapshots.keys().cloned()),
-            Vec::new(),
-        );
-        for (node, sources) in copies {
-            fetched.push(Fetched::on(context, node, sources).await?);
-        }
-        for fetched in fetched {
-            fetched.install(context, &names).await?;
-        }
+        let goal = Goal::Rollback {
+            stack: stack.to_owned(),
+            deployment,
+            snapshots: undone.snapshots.clone(),
+            by,
+        };
+        let (operation, ended) = operations::run(context, goal).await?;
+        (revision, services) = (ended, operation.services.clone());
     }
     Ok(DataRollback {
-        deployment: target.deployment,
+        deployment,
         volumes,
-        running: target.undone.found_running.clone(),
+        services,
+        revision,
     })
 }

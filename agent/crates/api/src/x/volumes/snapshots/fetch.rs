@@ -2,12 +2,11 @@
 //!
 //! Both steps share one request, so the node deletes what it has fetched if the manager goes away.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::StreamExt as _;
+use futures::{FutureExt as _, StreamExt as _};
 use tokio::io::{AsyncBufReadExt as _, Lines as LineReader};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -22,9 +21,6 @@ use wharfie_sys::tasks;
 use wharfie_volume::{StagedVolume, VolumeError};
 
 use super::super::host::Chunks;
-use super::super::lease::CopyLease;
-use super::super::users::VolumeUsers;
-use super::super::wait_for_cleanup;
 use super::{download, internal, node_name, restic, store};
 use crate::docker::volumes::check_name;
 use crate::endpoint::body::Lines;
@@ -32,19 +28,15 @@ use crate::error::EngineError;
 use crate::{Context, proxy, response, typed};
 
 /// The manager's end of the request.
-pub(super) struct Fetched {
-    node: NodeId,
+pub(in crate::x) struct Fetched {
     node_name: String,
-    volumes: Vec<String>,
-    /// The snapshot of each volume that gets its own data back from the repository.
-    snapshots: BTreeMap<String, String>,
     step_tx: mpsc::Sender<io::Result<Bytes>>,
     results: LineReader<StreamReader<Chunks, Bytes>>,
 }
 
 impl Fetched {
     /// Has a node fetch the data for these volumes. Their containers keep running.
-    pub(super) async fn on(
+    pub(in crate::x) async fn on(
         context: &Arc<Context>,
         node: &NodeId,
         sources: Vec<(String, Source)>,
@@ -59,67 +51,24 @@ impl Fetched {
             None => serve(context.clone(), steps).0.into_body(),
         };
         let mut fetched = Self {
-            node: node.clone(),
             node_name: node_name(&state, node),
-            volumes,
-            snapshots: BTreeMap::new(),
             step_tx,
             results: lines(results),
         };
         for (volume, source) in sources {
-            if let Source::Repository { snapshot, name, .. } = &source
-                && *name == volume
-            {
-                fetched.snapshots.insert(volume.clone(), snapshot.clone());
-            }
             fetched.step(RestoreStep::Fetch { volume, source }).await?;
         }
         Ok(fetched)
     }
 
-    /// Stops the containers, replaces the data, and starts them. Only volumes that are in `overwritten`
-    /// may have data by now, and only on this node.
-    pub(super) async fn install(
-        mut self,
-        context: &Arc<Context>,
-        overwritten: &[String],
-    ) -> Result<(), EngineError> {
-        let (volumes, node) = (self.volumes.clone(), self.node.clone());
-        let Some((first, others)) = volumes.split_first() else {
-            return Ok(());
-        };
-        let check = || {
-            let state = context.state();
-            let has_changed = |name: &&String| {
-                state.volumes.get(*name).and_then(|it| it.node())
-                    != overwritten.contains(name).then_some(&node)
-            };
-            volumes.iter().find(has_changed).map_or(Ok(()), |name| {
-                Err(EngineError::Conflict(format!(
-                    "volume {name} was moved, restored or removed in the meantime"
-                )))
-            })
-        };
-        for name in &volumes {
-            wait_for_cleanup(context, name, &node).await;
-        }
-        check()?;
-        let users = VolumeUsers::of(context, &volumes).await;
-        users.check_restartable(&context.state(), first, &node)?;
-        let lease = CopyLease::begin(context, first, others, Some(node.clone())).await?;
-        let installed = async {
-            check()?;
-            self.step(RestoreStep::Install).await
-        };
-        let result = match installed.await {
-            Ok(()) => lease.finish(self.snapshots).await,
-            Err(error) => {
-                lease.abort().await;
-                Err(error)
-            }
-        };
-        users.resume(context).await;
-        result
+    /// Returns whether the request has ended. The node sends nothing between two steps.
+    pub(in crate::x) fn is_lost(&mut self) -> bool {
+        self.results.next_line().now_or_never().is_some()
+    }
+
+    /// Replaces the data of the volumes, whose containers must have stopped.
+    pub(in crate::x) async fn install(mut self) -> Result<(), EngineError> {
+        self.step(RestoreStep::Install).await
     }
 
     async fn step(&mut self, step: RestoreStep) -> Result<(), EngineError> {

@@ -5,24 +5,24 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use scheduler::backups::{self, failover};
-use scheduler::control_plane::command::BackupEvent;
+use scheduler::backups::failover;
 use scheduler::control_plane::{Command, check_copy};
+use scheduler::operations::claiming;
 use scheduler::reconcile::data::bind_backups;
 use scheduler::state::State;
-use wharfie_api_types::x::snapshot::{RestoreRequest, RestoredVolume, Source};
+use wharfie_api_types::x::snapshot::{RestoreRequest, RestoredVolume};
 use wharfie_backup::choice::{At, VolumeSnapshots};
-use wharfie_model::backup::{Snapshot, SnapshotList};
+use wharfie_model::backup::{Snapshot, SnapshotList, SnapshotMark};
 use wharfie_model::id::NodeId;
+use wharfie_model::operation::{Goal, VolumeRestore};
 use wharfie_sys::clock::wall_time;
-use wharfie_sys::time_format::rfc3339_seconds;
 
-use super::super::check_single_copy;
-use super::fetch::Fetched;
+use super::super::{check_single_copy, wait_for_cleanup};
 use super::{node_name, refusal, repository, restic};
 use crate::Context;
 use crate::docker::volumes::check_name;
 use crate::error::{EngineError, bad_request};
+use crate::x::operations;
 use crate::x::restored_workers::wait_for_restored_workers;
 
 /// `POST /x/snapshots/restore`
@@ -37,7 +37,7 @@ pub(in crate::x) async fn run(
     let repository = repository(&recorded)?;
     let snapshots = restic(context, &repository.access)?.snapshots().await?;
     let (state, targets) = (context.state(), Vec::from_iter(sources.keys().cloned()));
-    let (mut plan, mut downloads) = (Vec::new(), BTreeMap::<NodeId, Vec<_>>::new());
+    let (mut plan, mut volumes) = (Vec::new(), BTreeMap::new());
     for (volume, name) in sources {
         let (snapshot, warnings) = choose(&recorded, &snapshots, &name, request.at.as_deref())?;
         if request.at.is_none() {
@@ -57,57 +57,43 @@ pub(in crate::x) async fn run(
             left_out: others.cloned().collect(),
             warnings,
         });
-        let source = Source::Repository {
-            access: Box::new(repository.access.clone()),
-            snapshot: snapshot.id.clone(),
-            name,
+        let restore = VolumeRestore {
+            snapshot: SnapshotMark {
+                id: snapshot.id.clone(),
+                at: snapshot.at,
+            },
+            source: name,
+            node,
+            former_node: state
+                .volumes
+                .get(&volume)
+                .and_then(|row| row.node().cloned()),
+            overwrites,
         };
-        downloads.entry(node).or_default().push((volume, source));
+        volumes.insert(volume, restore);
     }
     if request.preview {
         return Ok(plan);
     }
-    let (overwritten, unavailable): (Vec<_>, Vec<_>) = targets
-        .into_iter()
-        .partition(|name| plan.iter().any(|it| it.volume == *name && it.overwrites));
-    if request.fence {
-        let homes = BTreeSet::from_iter(
-            unavailable
-                .iter()
-                .filter_map(|name| state.volumes.get(name)?.node().cloned()),
-        );
-        for node in homes {
-            context
-                .command(Command::FenceNode {
-                    node: node.to_string(),
-                })
-                .await?;
-        }
+    let unavailable = volumes
+        .values()
+        .filter(|restore| request.fence && !restore.overwrites);
+    for node in BTreeSet::from_iter(unavailable.filter_map(|restore| restore.former_node.clone())) {
+        let node = node.to_string();
+        context.command(Command::FenceNode { node }).await?;
     }
-    let mut fetched = Vec::new();
-    for (node, sources) in downloads {
-        fetched.push(Fetched::on(context, &node, sources).await?);
+    for (name, restore) in &volumes {
+        wait_for_cleanup(context, name, &restore.node).await;
     }
-    context
-        .command(Command::SetVolumesAside {
-            volumes: unavailable,
-        })
-        .await?;
-    context.manager.read_index().await?;
-    for fetched in fetched {
-        fetched.install(context, &overwritten).await?;
-    }
-    for restored in &plan {
-        let contents = backups::series(&state, std::slice::from_ref(&restored.volume));
-        let event = BackupEvent::Restored(note(&state, restored));
-        context
-            .command(Command::RecordBackup {
-                repository: repository.id.clone(),
-                contents,
-                event,
-            })
-            .await?;
-    }
+    let repository = repository.id.clone();
+    operations::run(
+        context,
+        Goal::Restore {
+            repository,
+            volumes,
+        },
+    )
+    .await?;
     Ok(plan)
 }
 
@@ -187,9 +173,12 @@ fn place(
                 "To replace its data anyway, restore it without `--fence`.",
             ));
         }
-        volume
-            .map(|it| check_copy(state, it, Some(node)))
-            .transpose()?;
+        // The leader decides whether an earlier operation gives way.
+        if claiming(state, &[name.to_owned()]).is_empty() {
+            volume
+                .map(|it| check_copy(state, it, Some(node)))
+                .transpose()?;
+        }
         return Ok((node.clone(), true));
     }
     let group = failover::group(state, name);
@@ -219,28 +208,4 @@ fn place(
         failover::target(state, &group, (request.at.is_some()).then_some(own))?,
         false,
     ))
-}
-
-/// Describes a restore for the history. `before` is the state in which it was planned.
-fn note(before: &State, restored: &RestoredVolume) -> String {
-    let RestoredVolume {
-        volume, node, at, ..
-    } = restored;
-    let done = format!(
-        "volume {volume} was restored on {node} at {}, to its state at {}",
-        rfc3339_seconds(wall_time()),
-        rfc3339_seconds(*at)
-    );
-    let former = before
-        .volumes
-        .get(volume)
-        .and_then(|it| before.nodes.get(it.node()?));
-    match former.filter(|_| !restored.overwrites) {
-        Some(former) => format!(
-            "{done}. That was {} before node {} was found down, which keeps the later changes",
-            backups::whole_seconds(former.status_since.since(*at)),
-            former.name()
-        ),
-        None => done,
-    }
 }

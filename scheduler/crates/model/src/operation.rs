@@ -1,0 +1,215 @@
+//! An operation: a move, a restore or a rollback of data, which the leader carries out in stages.
+//!
+//! ```text
+//!                            Stalled
+//!                              ▲ ▼
+//! Preparing ─► Stopping ─► Transferring ─► Resuming ─► Ended
+//!     └────────────┴────────────┴─────────────▲ failed, canceled or superseded
+//! ```
+//!
+//! The row is all that a leader needs to go on, so an operation outlives its client and the leader that began it. The
+//! rules are in `docs/explanation/lifecycle.md`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::backup::{LocalSnapshot, SnapshotMark};
+use super::id::{ContainerId, NodeId, TaskId};
+
+/// Operations are numbered in the order in which they begin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct OperationId(pub u64);
+
+impl OperationId {
+    /// Returns the ID of the operation's [`VolumeCopy`](super::volume::VolumeCopy).
+    pub fn copy(self) -> String {
+        format!("operation/{}", self.0)
+    }
+}
+
+/// An operation in the replicated state.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Operation {
+    pub id: OperationId,
+    pub goal: Goal,
+    pub stage: Stage,
+    /// The containers that were running when the operation stopped them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub interrupted: BTreeMap<ContainerId, Interrupted>,
+    /// The services that a [`Goal::Rollback`] starts in their earlier version.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub services: BTreeSet<String>,
+}
+
+impl Operation {
+    /// Returns whether the operation claims its volumes: it has no outcome yet.
+    pub fn is_active(&self) -> bool {
+        match self.stage {
+            Stage::Preparing | Stage::Stopping | Stage::Transferring | Stage::Stalled(_) => true,
+            Stage::Resuming(_) | Stage::Ended(_) => false,
+        }
+    }
+
+    /// Returns whether the leader has steps to take.
+    pub fn is_under_way(&self) -> bool {
+        !matches!(self.stage, Stage::Stalled(_) | Stage::Ended(_))
+    }
+
+    /// Returns whether the operation may have overwritten data, so that it can no longer give way to another command. A
+    /// move leaves its source as it is.
+    pub fn is_replacing_data(&self) -> bool {
+        matches!(self.stage, Stage::Transferring | Stage::Stalled(_))
+            && !matches!(self.goal, Goal::Move { .. })
+    }
+}
+
+/// What an operation is to achieve.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Goal {
+    /// `volume move`
+    Move {
+        /// The node that has each volume.
+        sources: BTreeMap<String, NodeId>,
+        to: NodeId,
+        /// Whether other data under the same names on that node may be replaced.
+        overwrite: bool,
+    },
+    /// `volume restore` from the backup repository, and a failover.
+    Restore {
+        /// The ID of the repository.
+        repository: String,
+        /// By the volume that gets the data.
+        volumes: BTreeMap<String, VolumeRestore>,
+    },
+    /// `rollback --with-data`
+    Rollback {
+        stack: String,
+        /// The number of the deployment to return to.
+        deployment: u64,
+        /// By volume.
+        snapshots: BTreeMap<String, LocalSnapshot>,
+        /// `USER@HOST`, for the history.
+        by: String,
+    },
+}
+
+impl Goal {
+    /// Returns the node that gets the data of each volume.
+    pub fn destinations(&self) -> BTreeMap<&String, &NodeId> {
+        match self {
+            Self::Move { sources, to, .. } => sources.keys().map(|name| (name, to)).collect(),
+            Self::Restore { volumes, .. } => {
+                (volumes.iter().map(|(name, restore)| (name, &restore.node))).collect()
+            }
+            Self::Rollback { snapshots, .. } => {
+                (snapshots.iter().map(|(name, local)| (name, &local.node))).collect()
+            }
+        }
+    }
+
+    /// Returns the names of the volumes.
+    pub fn volumes(&self) -> Vec<String> {
+        self.destinations().into_keys().cloned().collect()
+    }
+
+    /// Returns the nodes that send or receive data.
+    pub fn nodes(&self) -> BTreeSet<&NodeId> {
+        let mut nodes = BTreeSet::from_iter(self.destinations().into_values());
+        if let Self::Move { sources, .. } = self {
+            nodes.extend(sources.values());
+        }
+        nodes
+    }
+
+    /// Returns the stack that stops as a whole. Otherwise, only the containers of the volumes stop.
+    pub fn stack(&self) -> Option<&str> {
+        match self {
+            Self::Rollback { stack, .. } => Some(stack),
+            Self::Move { .. } | Self::Restore { .. } => None,
+        }
+    }
+}
+
+/// A noun phrase, such as "the move of volume data".
+impl fmt::Display for Goal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let volumes = self.volumes();
+        let noun = if volumes.len() == 1 {
+            "volume"
+        } else {
+            "volumes"
+        };
+        match self {
+            Self::Move { .. } => write!(f, "the move of {noun} {}", volumes.join(", ")),
+            Self::Restore { .. } => write!(f, "the restore of {noun} {}", volumes.join(", ")),
+            Self::Rollback { stack, .. } => {
+                write!(f, "the rollback of project {stack} with its data")
+            }
+        }
+    }
+}
+
+/// One volume of a [`Goal::Restore`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeRestore {
+    pub snapshot: SnapshotMark,
+    /// The volume's name in the snapshot.
+    pub source: String,
+    /// The node that gets the data.
+    pub node: NodeId,
+    /// The node that has the volume now.
+    pub former_node: Option<NodeId>,
+    /// Whether the restore replaces data that is available. Data on a node that is down is set aside instead.
+    pub overwrites: bool,
+}
+
+/// How far an operation has come.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Stage {
+    /// Images and data are brought to the nodes. The containers keep running, and nothing has changed.
+    Preparing,
+    /// The containers are held, and some are still running.
+    Stopping,
+    /// All containers have stopped, and the nodes put the data in place.
+    Transferring,
+    /// A rollback has failed with its data partly replaced. Neither version may run on that, so the stack stays held until
+    /// a user repeats the rollback, or removes the stack.
+    Stalled(Failure),
+    /// The containers start again.
+    Resuming(Outcome),
+    Ended(Outcome),
+}
+
+/// The result of an operation.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Outcome {
+    Succeeded,
+    Failed(Failure),
+    /// A user has interrupted the command.
+    Canceled,
+    /// A later command needed the same volumes or stack.
+    Superseded,
+}
+
+/// An error for people: no decision depends on its text.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Failure {
+    pub message: String,
+    /// What to do.
+    pub hint: Option<String>,
+}
+
+/// A container that an operation or a backup has stopped, and returns to its previous state.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Interrupted {
+    /// The run that was stopped.
+    pub run: TaskId,
+    /// Whether a user had paused it.
+    pub was_paused: bool,
+}

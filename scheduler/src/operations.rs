@@ -1,0 +1,161 @@
+//! Decides the next step of an [`Operation`]. The leader's worker takes it, and reports an [`Event`].
+//!
+//! ```text
+//! next(row, state) ─► Step ─► the worker prepares, waits or transfers ─► Event ─► the row's next stage
+//! ```
+//!
+//! Prepared data belongs to the worker's connections, and is lost with them. A new leader therefore prepares again,
+//! whatever the stage, while the containers stay held.
+
+pub mod moves;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use wharfie_model::id::ContainerId;
+use wharfie_model::node::NodeState;
+use wharfie_model::operation::{Failure, Goal, Interrupted, Operation, Stage};
+use wharfie_model::task::{DesiredState, Task};
+
+use crate::reconcile::volume_copies;
+use crate::state::State;
+
+/// What the worker of an operation does next.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Brings images and data to the nodes, and changes nothing.
+    Prepare,
+    /// Waits for another state.
+    Wait,
+    /// Finds out which containers are paused, and reports [`Event::Prepared`].
+    Stop,
+    Report(Event),
+    /// Puts the data in place, and reports [`Event::Transferred`].
+    Transfer,
+    /// Waits for the containers, pauses those that were paused, and reports [`Event::Resumed`].
+    Resume,
+    Done,
+}
+
+/// The end of a stage. An event for an earlier stage has no effect, so it can be repeated.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Event {
+    /// With the containers that are about to be stopped.
+    Prepared(BTreeMap<ContainerId, Interrupted>),
+    Stopped,
+    Transferred,
+    Resumed,
+    Failed(Failure),
+}
+
+/// Returns the next step of a worker, which has or has not completed [`Step::Prepare`].
+pub fn next(state: &State, operation: &Operation, is_prepared: bool) -> Step {
+    if let Some(failure) = failure(state, operation).filter(|_| operation.is_under_way()) {
+        return Step::Report(Event::Failed(failure));
+    }
+    let volumes = operation.goal.volumes();
+    let is_copied = |name: &String| {
+        state
+            .volumes
+            .get(name)
+            .is_some_and(|row| row.copy.is_some())
+    };
+    let is_in_use = |name: &String| volume_copies::blockers(state, name).next().is_some();
+    match (&operation.stage, is_prepared) {
+        (Stage::Preparing | Stage::Stopping | Stage::Transferring, false) => Step::Prepare,
+        // A backup or a job has begun in the meantime.
+        (Stage::Preparing, true) if volumes.iter().any(is_copied) => Step::Wait,
+        (Stage::Preparing, true) if running_job(state, &operation.goal).is_some() => Step::Wait,
+        (Stage::Preparing, true) => Step::Stop,
+        (Stage::Stopping, true) if volumes.iter().any(is_in_use) => Step::Wait,
+        (Stage::Stopping, true) => Step::Report(Event::Stopped),
+        (Stage::Transferring, true) => Step::Transfer,
+        (Stage::Resuming(_), _) => Step::Resume,
+        (Stage::Stalled(_) | Stage::Ended(_), _) => Step::Done,
+    }
+}
+
+/// Returns the reason why an active operation cannot succeed anymore. The worker gives up its step at once.
+pub fn failure(state: &State, operation: &Operation) -> Option<Failure> {
+    if !operation.is_active() {
+        return None;
+    }
+    let goal = &operation.goal;
+    let of_node = goal
+        .nodes()
+        .into_iter()
+        .find_map(|id| match state.nodes.get(id) {
+            None => Some("one of its nodes was removed".to_owned()),
+            Some(node) if node.state() == NodeState::Ready => None,
+            Some(node) => Some(format!("node {} is not responding", node.name())),
+        });
+    let of_copy = || has_lost_copy(state, operation).then(|| "a volume was removed".to_owned());
+    Some(Failure {
+        message: format!("{goal} has failed: {}", of_node.or_else(of_copy)?),
+        hint: None,
+    })
+}
+
+/// Returns whether the copy that holds the operation's containers has ended before the operation, or is about to.
+pub(crate) fn has_lost_copy(state: &State, operation: &Operation) -> bool {
+    if !operation.is_active() || operation.stage == Stage::Preparing {
+        return false;
+    }
+    let members = volume_copies::members(state, &operation.id.copy());
+    members.len() < operation.goal.volumes().len() || members.iter().any(|row| row.removing)
+}
+
+/// Returns the operations that have no outcome yet.
+pub fn active(state: &State) -> impl Iterator<Item = &Arc<Operation>> {
+    state.operations.iter().filter(|row| row.is_active())
+}
+
+/// Returns the active operations on any of these volumes.
+pub fn claiming(state: &State, volumes: &[String]) -> Vec<Arc<Operation>> {
+    let claims = |row: &&Arc<Operation>| {
+        let own = row.goal.destinations();
+        volumes.iter().any(|name| own.contains_key(name))
+    };
+    active(state).filter(claims).cloned().collect()
+}
+
+/// Returns the active operation that stops this stack as a whole.
+pub fn on_stack<'a>(state: &'a State, stack: &str) -> Option<&'a Arc<Operation>> {
+    active(state).find(|row| row.goal.stack() == Some(stack))
+}
+
+/// Returns a job, a migration or a one-off command that an operation would have to interrupt.
+pub(crate) fn running_job(state: &State, goal: &Goal) -> Option<Arc<Task>> {
+    let mut tasks = affected(state, goal).into_iter();
+    let running = tasks.find(|task| volume_copies::must_finish(state, task));
+    running.or_else(|| one_offs(state, goal).pop())
+}
+
+/// Returns the unfinished `run` containers of a rollback's stack that mount its volumes. They have the version that is
+/// being undone, and must not wait for the restored data.
+pub(crate) fn one_offs(state: &State, goal: &Goal) -> Vec<Arc<Task>> {
+    let mut tasks = affected(state, goal);
+    tasks.retain(|task| {
+        let service = state.service_of(task).filter(|it| it.is_one_off());
+        service.is_some_and(|it| {
+            goal.stack()
+                .is_some_and(|own| it.stack.as_deref() == Some(own))
+        }) && task.desired <= DesiredState::Running
+            && !task.status.state.is_terminal()
+    });
+    tasks
+}
+
+/// Returns the tasks that an operation would stop.
+pub fn affected(state: &State, goal: &Goal) -> Vec<Arc<Task>> {
+    let of_volumes = goal.destinations().into_keys().flat_map(|name| match goal {
+        Goal::Move { to, .. } => volume_copies::moving(state, name, to),
+        Goal::Restore { .. } | Goal::Rollback { .. } => volume_copies::users(state, name),
+    });
+    let of_stack = goal
+        .stack()
+        .map(|stack| volume_copies::of_stack(state, stack));
+    of_volumes.chain(of_stack.into_iter().flatten()).collect()
+}
