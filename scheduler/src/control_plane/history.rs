@@ -134,7 +134,7 @@ pub(super) fn was_removed_running(state: &State, stack: &str, service: &str) -> 
     let known: Vec<&Arc<Deployment>> = deployments(state, stack).collect();
     (known.into_iter().rev())
         .take_while(|deployment| !deployment.definition.services.contains_key(service))
-        .any(|deployment| deployment.removed_running.contains(service))
+        .any(|deployment| deployment.found_running.contains(service))
 }
 
 /// Adds a sentence about a restore to the stack's last deployment.
@@ -207,11 +207,6 @@ pub(super) fn record(
         })
         .map(|old| old.spec.name.clone())
         .collect();
-    let removed_running = (before.stack_services(name))
-        .filter(|old| old.removal.is_none() && !definition.services.contains_key(&old.spec.name))
-        .filter(|old| deploy::rollback::is_in_service(before, old))
-        .map(|old| old.spec.name.clone())
-        .collect();
     draft.push(Change::SetDeployment(Arc::new(Deployment {
         stack: name.to_owned(),
         number: last.map_or(1, |last| last.number + 1),
@@ -222,12 +217,10 @@ pub(super) fn record(
         commit: entry.commit,
         changed: entry.changed,
         adjusted,
-        removed_running,
         found_running: deploy::rollback::running_services(before, name),
         restores: Vec::new(),
         promotions: Vec::new(),
         snapshots: entry.snapshots,
-        found_finished: deploy::rollback::finished_services(before, name),
         definition,
         outcome: None,
     })));

@@ -51,7 +51,8 @@ pub(super) fn of(
     };
     if is_stopped {
         let name = &service.spec.name;
-        return is_changed.then(|| {
+        let was_waiting = old.is_some_and(|old| !slot::active(before, old).is_empty());
+        return (is_changed || was_waiting).then(|| {
             format!(
                 "it is not running, and the rollback does not start it; `wharfie start {name}` does, if it has a container"
             )

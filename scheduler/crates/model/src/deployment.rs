@@ -26,17 +26,10 @@ pub struct Deployment {
     /// Services that were removed, or changed without a new version: scale, domains, policies.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub adjusted: Vec<String>,
-    /// Services that were removed while they were running. A rollback starts only these again.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub removed_running: BTreeSet<String>,
-    /// Services that had a running container when the deployment was made. If one has failed since,
-    /// undoing the deployment starts it again.
+    /// Services that were running or about to start when the deployment was made, except jobs and migrations. Undoing
+    /// the deployment runs them.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub found_running: BTreeSet<String>,
-    /// Services that had finished when the deployment was made. If one is still waiting to run
-    /// again, undoing the deployment cancels that run.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub found_finished: BTreeSet<String>,
     /// Services whose update began earlier and is still in progress. Its result also applies to
     /// this deployment.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

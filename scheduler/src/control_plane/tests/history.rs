@@ -470,6 +470,10 @@ fn up_web(world: &mut World, file: &str) {
 fn started_by_rollback(world: &mut World) -> String {
     world.take_trace();
     back(world, &[], None).unwrap();
+    started_services(world)
+}
+
+fn started_services(world: &mut World) -> String {
     let trace = world.take_trace();
     let steps = trace.split([',', '|']).map(str::trim);
     let names = steps.filter_map(|step| step.strip_prefix("start shop-")?.strip_suffix("-1"));
@@ -588,6 +592,45 @@ fn a_rollback_cancels_the_run_that_a_failed_deployment_left_waiting() {
         world.finish_update();
     }
     assert_eq!(started_by_rollback(&mut world), "db");
+}
+
+/// Ports and health checks once made a service count as a server, which a rollback started.
+#[test]
+fn a_rollback_starts_a_failed_service_only_if_it_ran_before_the_undone_deployment() {
+    for (was_running, started) in [(true, "web"), (false, "")] {
+        let mut world = deployed(&["web v1 checked"]);
+        world.fate("bad", Fate::Exit(1));
+        world.crash("shop-web-1", 1);
+        world.fate("v1", Fate::Health(HealthStatus::Healthy));
+        if was_running {
+            world.up("web v1 checked").unwrap();
+            world.finish_update();
+        }
+        world.up("web bad checked").unwrap();
+        world.finish_update();
+        world.take_trace();
+        let command = rollback_of(&[], Some(1));
+        let warnings = crate::plan::warnings_of(world.plane.state(), "shop", command.clone());
+        let is_told = warnings.iter().any(|it| it.contains("`wharfie start web`"));
+        assert_eq!(is_told, !was_running, "{warnings:?}");
+        run(&mut world, command);
+        assert_eq!(started_services(&mut world), started);
+    }
+}
+
+#[test]
+fn a_rollback_lets_a_first_start_go_ahead_that_was_waiting_before_the_undone_deployment() {
+    let file = "db d1 checked\nweb v1 needs db:healthy";
+    let mut world = deployed(&[]);
+    world.fate("d1", Fate::Health(HealthStatus::Starting));
+    world.fate("d2", Fate::Exit(1));
+    for file in [file, &file.replace("d1", "d2")] {
+        world.up(file).unwrap();
+        world.settle();
+    }
+    world.fate("d1", Fate::Health(HealthStatus::Healthy));
+    run(&mut world, rollback_of(&[], Some(1)));
+    assert_eq!(world.tasks(), "db.1 running, web.1 running");
 }
 
 fn tool(image: &str) -> String {
