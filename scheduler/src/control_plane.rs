@@ -84,6 +84,7 @@ use crate::state::{Batch, Change, Draft, RequestId, State};
 
 pub use cluster::find_node;
 pub use command::{Command, DeployOptions, Reply};
+pub use deploy::base::Base;
 pub use deploy::check_limits;
 pub(crate) use deploy::storage::sets_backup;
 pub(crate) use deploy::{steps, stop_first};

@@ -4,6 +4,8 @@
 use std::fs;
 use std::process::{Child, Stdio};
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use serde_json::{Value, json};
 
 use crate::support::{Host, eventually, image};
@@ -246,6 +248,43 @@ fn a_service_follows_its_image() {
     std::thread::sleep(std::time::Duration::from_secs(3));
     assert_eq!(host.wharfie("container ls -q").succeeds().stdout, "");
     host.wharfie("-p shop down -t0").succeeds();
+    drop(registry);
+    host.leaves_nothing();
+}
+
+#[test]
+fn an_up_that_waits_for_a_registry_undoes_no_later_command() {
+    let host = Host::new();
+    let registry = Registry::serve(&host, "http://127.0.0.1:5000", "", "", "");
+    registry.push(&host, "app", "1", "first");
+    let file =
+        "services: {web: {image: '127.0.0.1:5000/app:1', init: true, command: sleep 1000000}}";
+    let pid = Pid::from_raw(i32::try_from(registry.process.id()).unwrap());
+    for later in ["stop -t0", "down -t0"] {
+        host.compose("shop", file, "up -d").succeeds();
+        kill(pid, Signal::SIGSTOP).unwrap();
+        let slow = std::thread::scope(|scope| {
+            let slow = scope.spawn(|| host.compose("shop", file, "up -d --pull always"));
+            eventually("the request waits in the registry's queue", || {
+                let listeners = host.shell("ss -Hltn sport = :5000").stdout;
+                let queued = listeners
+                    .split_whitespace()
+                    .nth(1)
+                    .is_some_and(|count| count != "0");
+                let sockets = host.shell("ss -Htn sport = :5000").stdout;
+                let unread = sockets
+                    .lines()
+                    .any(|line| line.split_whitespace().nth(1) != Some("0"));
+                (queued || unread).then_some(()).ok_or(listeners)
+            });
+            host.wharfie(&format!("-p shop {later}")).succeeds();
+            kill(pid, Signal::SIGCONT).unwrap();
+            slow.join().unwrap()
+        });
+        slow.fails_with(1)
+            .says("a later command has changed service web");
+        assert_eq!(host.wharfie("container ls -q").succeeds().stdout, "");
+    }
     drop(registry);
     host.leaves_nothing();
 }

@@ -128,7 +128,7 @@ fn deploy_options(choices: &mut Choices) -> DeployOptions {
         // These have the same effect as another option, or as a change to the file.
         rerun: _, recreate_dependencies: _, scale: _, disabled: _, pins: _,
         // Neither placement nor updates depend on these.
-        all_resources: _, logins: _, by: _, commit: _, planned_base: _, expected: _,
+        all_resources: _, logins: _, by: _, commit: _, base: _, planned_base: _, expected: _,
     } = &mut options;
     choices.vary("up SERVICE", services, |random| {
         vec![(*random.pick(&["db", "web"])).to_owned()]

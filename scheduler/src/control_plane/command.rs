@@ -29,6 +29,7 @@ use wharfie_model::task::StopRequest;
 use wharfie_model::time::Timestamp;
 use wharfie_model::volume::VolumeSpec;
 
+use super::Base;
 use super::sources::SourceCommand;
 use crate::operations::Event;
 use crate::reconcile::data::survey::Survey;
@@ -566,6 +567,10 @@ pub struct DeployOptions {
     /// The commit that the stack's Git source is deploying. The node sets it, and ignores the value in a request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub commit: Option<String>,
+    /// The stack as the manager found it when it received the request. It ignores the value in a request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(skip))]
+    pub base: Option<Base>,
     /// The state that a plan was made for, as returned by [`plan::base`](crate::plan::base). The
     /// deployment is rejected if the state differs.
     pub planned_base: Option<String>,

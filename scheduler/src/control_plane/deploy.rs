@@ -2,6 +2,7 @@
 //! idempotent.
 
 pub(super) mod autoscale;
+pub(super) mod base;
 mod borrowers;
 mod check;
 mod cost;
@@ -87,8 +88,11 @@ pub(super) fn deploy(
     {
         return Err(CommandError::PlanOutdated { stack: stack.name });
     }
-    let (name, first) = (stack.name.clone(), draft.len());
+    let (name, first, before) = (stack.name.clone(), draft.len(), draft.state().clone());
     let reply = deploy_because(draft, stack, options, DeploymentCause::Up)?;
+    if let Some(base) = &options.base {
+        base.check(&before, draft.state(), &name)?;
+    }
     size::check_written(&name, draft.changes().get(first..).unwrap_or_default())?;
     if let Some(commit) = &options.commit {
         sources::record_deployment(draft, &name, commit)?;
@@ -250,6 +254,7 @@ pub(super) fn deploy_because(
     let changed: Vec<String> = changed.into_iter().collect();
     let entry = HistoryEntry {
         by: options.by.clone(),
+        requested_at: (options.base.as_ref()).map_or(draft.now, |base| base.requested_at),
         cause,
         commit: options.commit.clone(),
         selected: selected.iter().cloned().collect(),

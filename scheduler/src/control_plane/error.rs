@@ -261,6 +261,10 @@ pub enum CommandError {
     },
     #[error("stack `{stack}` has changed since the plan was made")]
     PlanOutdated { stack: String },
+    #[error(
+        "a later command has changed service {service} in the meantime, so nothing was deployed"
+    )]
+    Overtaken { service: String },
     #[error(transparent)]
     OutOfScope(#[from] Refusal),
     #[error(transparent)]
@@ -562,6 +566,7 @@ impl CommandError {
             Self::AmbiguousName { .. } => {
                 Some("Give it another `name`, or share it with `external: true`.".into())
             }
+            Self::Overtaken { .. } => Some("Run the command again if you still want it.".into()),
             Self::PlanOutdated { .. } => Some("Create a new plan with `wharfie plan`.".into()),
             Self::LinksOtherNetwork { .. } => {
                 Some("Connect both to a user-defined network (`docker network create`).".into())

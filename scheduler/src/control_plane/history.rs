@@ -15,6 +15,7 @@ use wharfie_model::rollout::RolloutPhase;
 use wharfie_model::service::{Service, ServiceMode, ServiceSpec};
 use wharfie_model::stack::Stack;
 use wharfie_model::task::{Task, TaskState};
+use wharfie_model::time::Timestamp;
 
 use super::command::{Dependencies, DeployOptions, Orphans, Reply};
 use super::error::CommandError;
@@ -211,6 +212,7 @@ pub(super) fn record(
         stack: name.to_owned(),
         number: last.map_or(1, |last| last.number + 1),
         at: draft.now,
+        requested_at: entry.requested_at,
         unfinished: unfinished(before, name, &entry),
         by: entry.by,
         cause: entry.cause,
@@ -330,6 +332,7 @@ fn is_deployed(state: &State, service: &Service) -> bool {
 /// The parts of a record besides the definition.
 pub(super) struct HistoryEntry {
     pub(super) by: String,
+    pub(super) requested_at: Timestamp,
     pub(super) cause: DeploymentCause,
     pub(super) commit: Option<String>,
     /// The services that the command applies to. Its outcome does not depend on other services.

@@ -69,6 +69,7 @@ pub(super) fn scale(
     let entry = HistoryEntry {
         snapshots: BTreeMap::new(),
         by,
+        requested_at: draft.now,
         cause: DeploymentCause::Up,
         // Scaling keeps the version.
         commit: (history::deployments(&before, stack).last()).and_then(|it| it.commit.clone()),

@@ -797,6 +797,7 @@ pub(super) fn roll_back(
     let entry = HistoryEntry {
         snapshots: BTreeMap::new(),
         by,
+        requested_at: draft.now,
         cause,
         commit: None,
         selected: changed.clone(),

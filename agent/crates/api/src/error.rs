@@ -266,6 +266,7 @@ fn command_error_status(error: &CommandError) -> StatusCode {
         | CommandError::NoCluster
         | CommandError::NoRollout { .. }
         | CommandError::PlanOutdated { .. }
+        | CommandError::Overtaken { .. }
         | CommandError::CaChanged
         | CommandError::RotationNeedsManager { .. }
         | CommandError::Stale => StatusCode::CONFLICT,

@@ -15,6 +15,8 @@ pub struct Deployment {
     /// 1 for the first deployment of the stack.
     pub number: u64,
     pub at: Timestamp,
+    /// When a manager received the command. Pulls and snapshots come between that and `at`.
+    pub requested_at: Timestamp,
     /// `USER@HOST`; empty if it is not known.
     pub by: String,
     pub cause: DeploymentCause,

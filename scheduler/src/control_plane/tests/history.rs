@@ -1,5 +1,7 @@
 //! Deployment history and rollbacks.
 
+use std::time::Duration;
+
 use wharfie_model::deployment::{DeploymentCause, DeploymentOutcome};
 use wharfie_model::image::ImagePin;
 use wharfie_model::task::HealthStatus;
@@ -9,7 +11,7 @@ use crate::control_plane::command::{
     Command, DeployOptions, Orphans, RunningContainers, Start, Volumes,
 };
 use crate::control_plane::history::{deployments, has_rejected, outcome};
-use crate::control_plane::{CommandError, Reply};
+use crate::control_plane::{Base, CommandError, Reply};
 use crate::reconcile::rollout::exited;
 
 fn back(world: &mut World, services: &[&str], to: Option<u64>) -> Result<Reply, CommandError> {
@@ -223,6 +225,84 @@ fn a_plan_is_applied_only_to_the_state_that_it_was_made_for() {
     let refused = world.up_with("web v3", old);
     assert!(matches!(refused, Err(CommandError::PlanOutdated { .. })));
     assert_eq!(images(&world), "web=v2");
+}
+
+/// Begins a deployment that reaches the leader later, and lets time pass.
+fn begin(world: &mut World) -> DeployOptions {
+    world.wait(Duration::from_secs(1));
+    let base = Base::of(world.plane.state(), "shop", world.now);
+    world.wait(Duration::from_secs(1));
+    DeployOptions {
+        base: Some(base),
+        orphans: Orphans::Remove,
+        ..DeployOptions::default()
+    }
+}
+
+#[test]
+fn a_slow_deployment_undoes_no_later_command() {
+    type Later = fn(&mut World);
+    let commands: [(&str, Later); 6] = [
+        ("stop", |world| run(world, stop(&["web"]))),
+        ("down", |world| world.down(Volumes::Keep)),
+        ("rollback", |world| run(world, rollback_of(&[], None))),
+        ("up", |world| up_web(world, "web v4")),
+        ("scale", |world| up_web(world, "web v2 x2")),
+        ("add", |world| drop(world.up("web v2\ndb v1").unwrap())),
+    ];
+    for (name, later) in commands {
+        let mut world = deployed(&["web v1", "web v2"]);
+        let options = begin(&mut world);
+        later(&mut world);
+        world.finish_update();
+        let before = (images(&world), world.tasks());
+        let result = world.up_with("web v3", options);
+        assert!(
+            matches!(result, Err(CommandError::Overtaken { .. })),
+            "{name}: {result:?}"
+        );
+        world.finish_update();
+        assert_eq!((images(&world), world.tasks()), before, "{name}");
+    }
+}
+
+#[test]
+fn of_two_overlapping_deployments_the_later_one_wins_in_either_order() {
+    for is_in_order in [true, false] {
+        let mut world = deployed(&["web v1"]);
+        let mut requests = ["web v2", "web v3"].map(|file| (file, begin(&mut world)));
+        if !is_in_order {
+            requests.reverse();
+        }
+        let results = requests.map(|(file, options)| world.up_with(file, options).is_ok());
+        assert_eq!(results, [true, is_in_order]);
+        assert_eq!(images(&world), "web=v3");
+    }
+}
+
+#[test]
+fn a_slow_deployment_goes_ahead_if_it_undoes_nothing() {
+    // The same definition, and another service.
+    for (later, file) in [
+        ("web v2\ndb v1", "web v2\ndb v1"),
+        ("web v1\ndb v2", "web v2\ndb v1"),
+    ] {
+        let mut world = deployed(&["web v1\ndb v1"]);
+        let options = DeployOptions {
+            services: vec!["web".into()],
+            ..begin(&mut world)
+        };
+        world.up(later).unwrap();
+        world.up_with(file, options).unwrap();
+    }
+    // An automatic rollback is not a command.
+    let mut world = deployed(&[&tool("v1")]);
+    world.fate("bad", Fate::Exit(1));
+    world.up(&tool("bad")).unwrap();
+    let options = begin(&mut world);
+    world.finish_update();
+    assert_eq!(images(&world), "tool=v1");
+    world.up_with(&tool("v2"), options).unwrap();
 }
 
 /// `follow` reads the state, waits for a registry, and then deploys.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use scheduler::control_plane::command::{Command, DeployOptions, ExpectedService, Orphans, Reply};
 use scheduler::control_plane::host_binding::bind_ports;
-use scheduler::control_plane::{CommandError, check_limits};
+use scheduler::control_plane::{Base, CommandError, check_limits};
 use scheduler::plan;
 use scheduler::state::State;
 use wharfie_api_types::x::stack::{Accepted, DeployRequest};
@@ -19,13 +19,15 @@ use wharfie_model::scope::StackScope;
 use wharfie_model::service::ServiceSpec;
 use wharfie_model::stack::Stack;
 use wharfie_model::volume::{Volume, VolumeSpec};
+use wharfie_sys::clock::wall_time;
 
 use super::image_resolution::{Baseline, Resolution, ResolvedImages};
 use super::pull_override::FilePolicies;
 use super::restored_workers::wait_for_restored_workers;
 use super::volumes::snapshots::{before_update, predecessors};
 use super::{
-    delivery, deploy_check, exposed_port, host_paths, image_resolution, linked_paths, login, scoped,
+    delivery, deploy_check, exposed_port, host_paths, image_resolution, linked_paths, login,
+    operations, scoped,
 };
 use crate::Context;
 use crate::caller::USER_HEADER;
@@ -291,7 +293,13 @@ impl Prepared {
         Ok(())
     }
 
-    pub(super) async fn deploy(mut self, context: &Arc<Context>) -> Result<Accepted, EngineError> {
+    /// Pulls the images, takes the snapshots, and deploys the stack, unless that would undo a command after `base`.
+    pub(super) async fn deploy(
+        mut self,
+        context: &Arc<Context>,
+        base: Base,
+    ) -> Result<Accepted, EngineError> {
+        self.options.base = Some(base);
         let mut images = self.resolve_images(context).await?;
         let selected = (self.options.dependencies).select(&self.stack, &self.options.services);
         self.file_policies
@@ -443,8 +451,16 @@ pub(super) async fn deploy(
     mut request: JsonRequest<DeployRequest>,
     name: &str,
 ) -> ApiResult<Json<Accepted>> {
+    let base = begin(context, name).await?;
     let prepared = Prepared::read(context, &mut request, name).await?;
-    Ok(Json(prepared.deploy(context).await?))
+    Ok(Json(prepared.deploy(context, base).await?))
+}
+
+/// Returns the base of a deployment that begins now, or when a rollback has replaced the stack's data.
+pub(super) async fn begin(context: &Context, stack: &str) -> Result<Base, EngineError> {
+    let requested_at = wall_time();
+    operations::wait_for_stack(context, stack).await?;
+    Ok(Base::of(&context.state(), stack, requested_at))
 }
 
 /// Checks a stack, resolves its images, and deploys it.
@@ -458,9 +474,10 @@ pub(crate) async fn deploy_stack(
     options: DeployOptions,
     logins: BTreeMap<String, Secret>,
 ) -> Result<Accepted, EngineError> {
+    let base = begin(context, &stack.name).await?;
     // Docker's clients do not say where they are.
     let prepared = Prepared::new(context, stack, options, logins, false).await?;
-    prepared.deploy(context).await
+    prepared.deploy(context, base).await
 }
 
 fn stop_first_note((service, reason): (&String, &String)) -> String {

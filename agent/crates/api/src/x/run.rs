@@ -272,9 +272,10 @@ async fn deploy_dependencies(
         ..DeployOptions::default()
     };
     let file_policies = FilePolicies::replace(&mut stack, body.pull, &body.built);
+    let base = super::deploy::begin(context, &stack.name).await?;
     let mut prepared = Prepared::new(context, stack, options, logins, is_remote).await?;
     prepared.file_policies = file_policies;
-    prepared.deploy(context).await
+    prepared.deploy(context, base).await
 }
 
 /// Creates missing networks, volumes, secrets and configs: users run migrations before the first `up`.

@@ -82,8 +82,7 @@ fn has_new_image(state: &State, stack: &Stack, pins: &BTreeMap<String, ImagePin>
 /// # Errors
 ///
 /// Fails if a node cannot get an image, and the deployment would replace or remove containers. Otherwise
-/// nothing is at stake, and the scheduler may find another node. Also fails if another command has changed
-/// the services meanwhile, which this older one must not undo.
+/// nothing is at stake, and the scheduler may find another node.
 pub(in crate::x) async fn prefetch(
     context: &Context,
     stack: &Stack,
@@ -123,31 +122,7 @@ pub(in crate::x) async fn prefetch(
             warnings.push(format!("{failure}: {error}"));
         }
     }
-    let selected = options.dependencies.select(stack, &options.services);
-    match selected
-        .iter()
-        .find(|name| has_changed(&state, &context.state(), &stack.name, name))
-    {
-        Some(name) => Err(EngineError::Conflict(format!(
-            "service {name} has changed while the images were being pulled, so nothing was deployed: run the command again if you still want it"
-        ))),
-        None => Ok(warnings),
-    }
-}
-
-fn has_changed(before: &State, now: &State, stack: &str, service: &str) -> bool {
-    let intent = |state: &State| {
-        let service = state
-            .service_named(stack, service)
-            .filter(|it| it.removal.is_none())?;
-        Some((
-            service.id.clone(),
-            service.version,
-            service.spec.mode,
-            state.held_slots(&service.id, &wharfie_model::slot::Hold::Stopped),
-        ))
-    };
-    intent(before) != intent(now)
+    Ok(warnings)
 }
 
 fn name_of<'a>(state: &'a State, node: &'a NodeId) -> &'a str {
