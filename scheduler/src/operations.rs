@@ -126,6 +126,18 @@ pub fn on_stack<'a>(state: &'a State, stack: &str) -> Option<&'a Arc<Operation>>
     active(state).find(|row| row.goal.stack() == Some(stack))
 }
 
+/// Returns why a rollback has left this stack's data partly replaced, so that nothing in it can start.
+pub(crate) fn stall<'a>(state: &'a State, stack: &str) -> Option<&'a Failure> {
+    match &on_stack(state, stack)?.stage {
+        Stage::Stalled(failure) => Some(failure),
+        Stage::Preparing
+        | Stage::Stopping
+        | Stage::Transferring
+        | Stage::Resuming(_)
+        | Stage::Ended(_) => None,
+    }
+}
+
 /// Returns a job, a migration or a one-off command that an operation would have to interrupt.
 pub(crate) fn running_job(state: &State, goal: &Goal) -> Option<Arc<Task>> {
     let mut tasks = affected(state, goal).into_iter();

@@ -8,6 +8,7 @@ use wharfie_model::rollout::{RolloutPhase, RolloutReason};
 
 use super::alert;
 use crate::control_plane::history;
+use crate::operations;
 use crate::state::State;
 
 pub(super) fn failed(state: &State) -> Vec<Alert> {
@@ -18,10 +19,18 @@ pub(super) fn failed(state: &State) -> Vec<Alert> {
     }
     (stacks.into_iter())
         .filter(|(stack, _)| state.has_stack_services(stack))
-        .filter_map(|(stack, deployments)| {
-            last_failure(state, &deployments).or_else(|| still_paused(state, stack))
+        .flat_map(|(stack, deployments)| {
+            let update = last_failure(state, &deployments).or_else(|| still_paused(state, stack));
+            update.into_iter().chain(stalled(state, stack))
         })
         .collect()
+}
+
+/// The stack is down until someone acts, and its client may be long gone.
+fn stalled(state: &State, stack: &str) -> Option<Alert> {
+    let reason = operations::stall(state, stack)?.to_string();
+    let title = format!("The rollback of stack {stack} with its data failed");
+    Some(alert(format!("rollback/{stack}"), title, &reason))
 }
 
 /// Returns the failure of the last deployment that has a result. One in progress resolves nothing.

@@ -25,6 +25,7 @@ use wharfie_model::volume::Volume;
 use super::{ContainerStatus, ResourceStatus, ServicePhase, ServiceStatus, StackStatus};
 use crate::assignment::joined_containers;
 use crate::backups::failover;
+use crate::operations;
 use crate::reconcile::fencing;
 use crate::reconcile::gate::{self, Gate, gate_of_task};
 use crate::reconcile::restart::{self, is_final};
@@ -395,6 +396,10 @@ fn evaluate(state: &State, service: &Service) -> PhaseAndReason {
             phase: ServicePhase::Removing,
             reason: "its containers are being stopped and removed".to_owned(),
         };
+    }
+    let stack = service.stack.as_deref();
+    if let Some(failure) = stack.and_then(|stack| operations::stall(state, stack)) {
+        return PhaseAndReason::failed(format!("a rollback with data has failed: {failure}"));
     }
     if service.is_scheduled() {
         // No command waits for its runs.

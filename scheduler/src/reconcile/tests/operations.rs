@@ -322,6 +322,16 @@ fn nothing_runs_on_partly_restored_data_until_the_rollback_is_repeated_or_given_
     fleet.settle();
     fleet.run(3600);
     assert_eq!(serving(&fleet), ", ");
+    let alert = |fleet: &Fleet| {
+        let firing = crate::alerts::firing(&fleet.state, fleet.state.at, |_| None);
+        firing
+            .into_iter()
+            .find(|alert| alert.key == "rollback/shop")
+    };
+    let why = crate::why::of(&fleet.state, "shop", "db").unwrap();
+    for text in [alert(&fleet).unwrap().detail, why.reason] {
+        assert!(text.contains("rollback --with-data --to 1"), "{text}");
+    }
 
     let mut abandoned = fleet.clone();
     let down = Command::RemoveStack {
@@ -337,6 +347,7 @@ fn nothing_runs_on_partly_restored_data_until_the_rollback_is_repeated_or_given_
     let again = rollback(&fleet);
     assert_eq!(start(&mut fleet, again), Ok(id));
     assert_eq!(complete(&mut fleet, id), Outcome::Succeeded);
+    assert_eq!(alert(&fleet), None);
     assert_eq!(serving(&fleet), "1:v1, 1:v1");
 }
 
