@@ -31,6 +31,13 @@ pub fn deployer(context: Arc<Context>) -> Deployer {
             for warning in Box::pin(deployment::prefetch(&context, &stack, &options)).await? {
                 warn!(stack = stack.name, "{warning}");
             }
+            // Only a user may supersede it. The image is tried again after the interval.
+            if let Some(rollback) = scheduler::operations::on_stack(&context.state(), &stack.name) {
+                return Err(EngineError::Conflict(format!(
+                    "{} is unfinished",
+                    rollback.goal
+                )));
+            }
             options.snapshots = take(&context, &stack, &options).await?;
             context.command(Command::Deploy { stack, options }).await
         };
