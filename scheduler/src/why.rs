@@ -57,6 +57,9 @@ pub struct Why {
     /// Desired containers, including those that were killed.
     pub wanted: u32,
     pub running: u32,
+    /// Whether a user has stopped or removed any of its containers.
+    #[serde(default)]
+    pub is_stopped: bool,
     pub phase: ServicePhase,
     /// The reason why the service is not settled; otherwise empty.
     pub reason: String,
@@ -176,6 +179,7 @@ pub fn of(state: &State, stack: &str, name: &str) -> Option<Why> {
             .wanted
             .saturating_add(u32::try_from(killed).unwrap_or(u32::MAX)),
         running: u32::try_from(running_slots.len()).unwrap_or(u32::MAX),
+        is_stopped: state.has_stopped_slots(&service.id),
         phase: summary.phase,
         reason: summary.reason,
         // A completed rollback is among the warnings.

@@ -1060,7 +1060,7 @@ fn a_stop_cancels_a_start_that_is_pending() {
         .succeeds();
     host.wharfie("container stop app-web-1").succeeds();
     let why = host.compose("app", &file, "why web");
-    why.says("no containers desired");
+    why.says("web: stopped");
     host.compose("app", &file, "down -t 0").succeeds();
 }
 

@@ -361,6 +361,11 @@ fn a_request_wakes_a_service_unless_the_user_has_stopped_it() {
         .values()
         .map(|task| task.status.state);
     assert_eq!(Vec::from_iter(states), [TaskState::Ready]);
+    assert!(
+        crate::why::of(&site.fleet.state, "shop", "web")
+            .unwrap()
+            .is_stopped
+    );
     site.command(start()).unwrap();
     assert_eq!(site.fleet.serving("web"), "1:v1");
 }

@@ -275,6 +275,7 @@ fn headline(why: &Why) -> String {
         0 if why.scaling.as_ref().is_some_and(|it| it.is_asleep) => {
             format!("{service}: asleep until the next request")
         }
+        0 if why.is_stopped => format!("{service}: stopped"),
         0 => format!("{service}: no containers desired"),
         wanted => format!("{service}: {running} of {wanted} running"),
     };
