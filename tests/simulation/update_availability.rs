@@ -6,8 +6,7 @@
 //!   whose slots are empty once it has completed.
 //!
 //! Containers that are unhealthy, restarted, on a node that is down or drained, or surplus stop for
-//! other reasons. So do the users of a volume that is being copied, or of a network that is replaced,
-//! and a container that moves to another node with its version.
+//! other reasons. So do the users of a volume that is being copied, or of a network that is replaced.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -127,10 +126,7 @@ fn stops_for_update(state: &State, service: &Service, task: &Task) -> bool {
     let loses_network = (task.attachments.iter())
         .filter_map(|attachment| state.networks.get(&attachment.network))
         .any(|network| network.successor.is_some());
-    let moves = slot::last(state, service, task.slot)
-        .is_some_and(|last| last.container != task.container && last.version == task.version);
     task.version != service.version
-        && !moves
         && node.is_some_and(|node| node.status == NodeStatus::Ready)
         && node.is_some_and(|node| node.availability != Availability::Drain)
         && (state.container(&task.container)).is_some_and(|latest| latest.id == task.id)
