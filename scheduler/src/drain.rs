@@ -1,9 +1,8 @@
 //! What is left on a node, and where its volumes can go.
 //!
-//! Nothing is stored for a drain but the node's availability. `node drain` asks again after each
-//! step, so it can be interrupted and repeated.
+//! A plain drain is only the node's availability. One that takes the volumes along is an [operation](crate::operations).
 
-mod moves;
+pub(crate) mod moves;
 
 use std::collections::BTreeMap;
 use std::slice;
@@ -11,9 +10,11 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use wharfie_model::node::{Availability, Node, NodeState};
+use wharfie_model::operation::{DrainProgress, Failure};
 use wharfie_model::task::{DesiredState, Task, TaskState};
 
 pub use self::moves::VolumeMove;
+use crate::operations::{self, drain::DrainStep};
 use crate::reconcile::disruption::{self, BudgetError};
 use crate::reconcile::{rollout, slot};
 use crate::state::State;
@@ -36,6 +37,36 @@ pub struct DrainStatus {
     pub moves: Vec<VolumeMove>,
     /// The data that cannot move, one sentence each.
     pub immovable: Vec<String>,
+    /// What a drain with volumes has done so far and what it waits for, one sentence each.
+    #[serde(default)]
+    pub progress: Vec<String>,
+}
+
+/// Describes the moves that a drain has begun.
+pub fn begun_moves(progress: &DrainProgress) -> Vec<String> {
+    let moves = progress.moves.iter();
+    moves
+        .map(|begun| format!("Moving {}", begun.description))
+        .collect()
+}
+
+/// Returns the error for a node with [`DrainStatus::immovable`] data.
+pub fn refusal(node: &str, immovable: &[String]) -> Failure {
+    Failure {
+        message: format!("node {node} has data that cannot move:\n  {}", immovable.join("\n  ")),
+        hint: Some("Move the other volumes with `wharfie volume move`, and drain without `--move-volumes`. That stops the containers whose data stays.".into()),
+    }
+}
+
+fn progress(state: &State, node: &Node) -> Vec<String> {
+    let Some(operation) = operations::on_node(state, &node.id) else {
+        return Vec::new();
+    };
+    let mut lines = begun_moves(&operation.drain);
+    if let DrainStep::Wait(reason) = operations::drain::next(state, node, &operation.drain) {
+        lines.extend(reason);
+    }
+    lines
 }
 
 /// Returns the status of a node, whatever its availability.
@@ -50,6 +81,7 @@ pub fn of(state: &State, node: &Node) -> DrainStatus {
         unplaced: BTreeMap::new(),
         moves,
         immovable,
+        progress: progress(state, node),
     };
     for task in state.node_tasks(&node.id) {
         let Some(service) = state.service_of(task) else {

@@ -7,17 +7,19 @@
 //! Prepared data belongs to the worker's connections, and is lost with them. A new leader therefore prepares again,
 //! whatever the stage, while the containers stay held.
 
+pub(crate) mod drain;
 pub mod moves;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use wharfie_model::id::ContainerId;
+use wharfie_model::id::{ContainerId, NodeId};
 use wharfie_model::node::NodeState;
 use wharfie_model::operation::{Failure, Goal, Interrupted, Operation, Stage};
 use wharfie_model::task::{DesiredState, Task};
 
+use self::drain::DrainStep;
 use crate::reconcile::volume_copies;
 use crate::state::State;
 
@@ -28,6 +30,8 @@ pub enum Step {
     Prepare,
     /// Waits for another state.
     Wait,
+    /// Waits for the containers that a drain has moved. If they take too long, the worker reports [`Event::Failed`].
+    Settle,
     /// Finds out which containers are paused, and reports [`Event::Prepared`].
     Stop,
     Report(Event),
@@ -47,6 +51,8 @@ pub enum Event {
     Stopped,
     Transferred,
     Resumed,
+    /// A drain can begin its next move, or has none left. The leader decides that again.
+    Unblocked,
     Failed(Failure),
 }
 
@@ -54,6 +60,18 @@ pub enum Event {
 pub fn next(state: &State, operation: &Operation, is_prepared: bool) -> Step {
     if let Some(failure) = failure(state, operation).filter(|_| operation.is_under_way()) {
         return Step::Report(Event::Failed(failure));
+    }
+    let drained = operation
+        .goal
+        .drained_node()
+        .filter(|_| operation.is_active());
+    if let Some(node) = drained.and_then(|id| state.nodes.get(id)) {
+        return match drain::next(state, node, &operation.drain) {
+            DrainStep::Wait(_) => Step::Wait,
+            DrainStep::Settle => Step::Settle,
+            DrainStep::Move(_) | DrainStep::Finish => Step::Report(Event::Unblocked),
+            DrainStep::Fail(failure) => Step::Report(Event::Failed(failure)),
+        };
     }
     let volumes = operation.goal.volumes();
     let is_copied = |name: &String| {
@@ -126,6 +144,11 @@ pub fn on_stack<'a>(state: &'a State, stack: &str) -> Option<&'a Arc<Operation>>
     active(state).find(|row| row.goal.stack() == Some(stack))
 }
 
+/// Returns the active drain of this node.
+pub fn on_node<'a>(state: &'a State, node: &NodeId) -> Option<&'a Arc<Operation>> {
+    active(state).find(|row| row.goal.drained_node() == Some(node))
+}
+
 /// Returns why a rollback has left this stack's data partly replaced, so that nothing in it can start.
 pub(crate) fn stall<'a>(state: &'a State, stack: &str) -> Option<&'a Failure> {
     match &on_stack(state, stack)?.stage {
@@ -164,7 +187,9 @@ pub(crate) fn one_offs(state: &State, goal: &Goal) -> Vec<Arc<Task>> {
 pub fn affected(state: &State, goal: &Goal) -> Vec<Arc<Task>> {
     let of_volumes = goal.destinations().into_keys().flat_map(|name| match goal {
         Goal::Move { to, .. } => volume_copies::moving(state, name, to),
-        Goal::Restore { .. } | Goal::Rollback { .. } => volume_copies::users(state, name),
+        Goal::Restore { .. } | Goal::Rollback { .. } | Goal::Drain { .. } => {
+            volume_copies::users(state, name)
+        }
     });
     let of_stack = goal
         .stack()

@@ -175,8 +175,42 @@ fn making_a_node_active_cancels_the_moves_of_its_drain() {
             .join()
             .unwrap()
             .fails_with(1)
-            .says("another command has ended the drain");
+            .says("a later command has superseded the drain");
     });
     assert_eq!(availability(), "Active\n".repeat(3));
+    host.wharfie("-p app down -v").succeeds();
+}
+
+#[test]
+fn a_drain_outlives_its_client_unless_that_is_interrupted() {
+    let cluster = Cluster::of(1, 2);
+    let host = cluster.host(0);
+    host.compose("app", MEMBERS, "up -d").succeeds();
+    let node = &running(host)[1].1;
+    // The drain has to wait for this member.
+    host.wharfie("container stop app-db-1").succeeds();
+    let availability = || host.wharfie("node ls --format {{.Availability}}").stdout;
+    for (signal, is_paused) in [("INT", false), ("KILL", true)] {
+        let mut command = host.command(binary());
+        command.args(["node", "drain", "--move-volumes", node]);
+        let mut client = command.stderr(Stdio::piped()).spawn().unwrap();
+        let mut notes = BufReader::new(client.stderr.take().unwrap()).lines();
+        let note = notes.next().unwrap().unwrap();
+        assert!(
+            note.contains("waiting for app-db-1 to be available"),
+            "{note}"
+        );
+        host.shell(&format!("kill -{signal} {}", client.id()))
+            .succeeds();
+        assert!(!client.wait().unwrap().success());
+        assert_eq!(availability().contains("Pause"), is_paused, "{signal}");
+    }
+    host.wharfie("container start app-db-1").succeeds();
+    eventually("the node is drained", || {
+        availability().find("Drain").ok_or_else(availability)
+    });
+    let placed = running(host);
+    assert_eq!(placed.len(), 3);
+    assert!(placed.iter().all(|(_, other)| other != node), "{placed:?}");
     host.wharfie("-p app down -v").succeeds();
 }

@@ -1,5 +1,5 @@
-//! Moves and backups of volumes. A move is an operation, whose steps [`operations::next`] decides: only the transfer of
-//! its files is simulated.
+//! Moves and backups of volumes, and drains that take them along. [`operations::next`] decides the steps of an
+//! operation: only the transfer of files is simulated.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,14 +31,15 @@ pub(crate) struct Copies {
 /// What a leader knows about an operation besides its row.
 struct Worker {
     leader: usize,
-    stage: Stage,
+    /// The stage, and the number of moves that a drain has begun.
+    position: (Stage, usize),
     since: u64,
     is_prepared: bool,
     /// When it last reported an event in this stage.
     reported_at: Option<u64>,
 }
 
-/// Draws a move, its cancellation, or a backup. The leader refuses the moves that are not possible.
+/// Draws a move, a drain, their cancellation, or a backup. The leader refuses the moves that are not possible.
 pub(crate) fn begin(world: &mut World, number: u64) -> Option<Command> {
     let state = &world.committed;
     let is_candidate =
@@ -49,6 +50,15 @@ pub(crate) fn begin(world: &mut World, number: u64) -> Option<Command> {
     let to = node(world.random.index(world.hosts.len()));
     let volumes = vec![name.clone()];
     Some(match volume.node().filter(|from| **from != to) {
+        Some(from) if number.is_multiple_of(4) => match operations::on_node(state, from) {
+            Some(_) => Command::CancelDrain { node: from.clone() },
+            None => Command::StartOperation {
+                goal: Goal::Drain {
+                    node: from.clone(),
+                    name: from.to_string(),
+                },
+            },
+        },
         Some(from) => Command::StartOperation {
             goal: Goal::Move {
                 sources: [(name, from.clone())].into(),
@@ -103,13 +113,14 @@ fn end_backup(world: &mut World, state: &State, volume: &Volume) {
 
 /// Takes one step as the current leader, which knows nothing of its predecessor's work.
 fn work(world: &mut World, state: &State, operation: &Operation) -> Option<Event> {
-    let (leader, now, stage) = (world.leader()?, world.now, operation.stage.clone());
+    let (leader, now) = (world.leader()?, world.now);
+    let position = (operation.stage.clone(), operation.drain.moves.len());
     let mut worker = match world.copies.workers.remove(&operation.id) {
-        Some(worker) if worker.leader == leader && worker.stage == stage => worker,
+        Some(worker) if worker.leader == leader && worker.position == position => worker,
         earlier => Worker {
             is_prepared: earlier.is_some_and(|it| it.leader == leader && it.is_prepared),
             leader,
-            stage,
+            position,
             since: now,
             reported_at: None,
         },
@@ -127,7 +138,7 @@ fn work(world: &mut World, state: &State, operation: &Operation) -> Option<Event
             worker.is_prepared = true;
             None
         }
-        Step::Wait => None,
+        Step::Wait | Step::Settle => None,
         Step::Stop => Some(Event::Prepared(BTreeMap::new())),
         Step::Report(event) => Some(event),
         Step::Transfer => transfer(world, state, &operation.goal).map(|()| Event::Transferred),
@@ -153,7 +164,7 @@ pub(crate) fn observe(world: &mut World, before: &State, after: &State) {
 /// Copies the volumes of a move to their new host. Returns `None` if that is not possible now.
 fn transfer(world: &World, state: &State, goal: &Goal) -> Option<()> {
     let Goal::Move { sources, to, .. } = goal else {
-        unreachable!("only moves are drawn");
+        unreachable!("no other goal that is drawn has a transfer");
     };
     (sources.iter()).try_for_each(|(name, from)| copy(world, state.volumes.get(name)?, from, to))
 }

@@ -232,6 +232,10 @@ pub enum Command {
     CancelOperations {
         volumes: Vec<String>,
     },
+    /// Cancels the drain that moves this node's volumes.
+    CancelDrain {
+        node: NodeId,
+    },
     /// Installs, changes or removes a managed plugin, if it still has the expected revision.
     SetPlugin {
         name: String,

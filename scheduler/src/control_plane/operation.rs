@@ -3,14 +3,16 @@
 //! An operation holds its containers with a [copy](volume_copy) that has no lease. Everything that its success changes is
 //! part of one command: the volumes, the history, and for a rollback the definitions.
 
+mod drain;
 mod rollback;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use wharfie_model::id::NodeId;
+use wharfie_model::node::Availability;
 use wharfie_model::operation::{
-    Failure, Goal, Operation, OperationId, Outcome, Stage, VolumeRestore,
+    DrainProgress, Failure, Goal, Operation, OperationId, Outcome, Stage, VolumeRestore,
 };
 use wharfie_model::volume::VolumeCopy;
 
@@ -22,50 +24,81 @@ use crate::plan;
 use crate::reconcile::volume_copies;
 use crate::state::{Change, Draft, State};
 
-/// Begins an operation, or continues the one that has this goal already. It supersedes the others on its volumes.
+/// Begins an operation, or continues the one that has this goal already.
 pub(super) fn start(draft: &mut Draft<'_>, goal: Goal) -> Result<Reply, CommandError> {
-    let earlier = operations::claiming(draft.state(), &goal.volumes());
-    if let Some(same) = earlier.iter().find(|row| is_same(&row.goal, &goal)) {
-        if let Stage::Stalled(_) = same.stage {
-            enter(draft, Operation::clone(same), Stage::Transferring);
-        }
-        return Ok(Reply::OperationStarted { id: same.id });
+    let same = operations::active(draft.state()).find(|row| is_same(&row.goal, &goal));
+    let Some(same) = same.cloned() else {
+        return Ok(Reply::OperationStarted {
+            id: begin(draft, goal)?,
+        });
+    };
+    if let Stage::Stalled(_) = same.stage {
+        enter(draft, Operation::clone(&same), Stage::Transferring);
     }
-    for operation in &earlier {
+    Ok(Reply::OperationStarted { id: same.id })
+}
+
+/// Adds an operation, which supersedes the others on its volumes.
+fn begin(draft: &mut Draft<'_>, goal: Goal) -> Result<OperationId, CommandError> {
+    for operation in &operations::claiming(draft.state(), &goal.volumes()) {
         give_way(draft, operation, Outcome::Superseded)?;
     }
     let last = draft.state().operations.iter().map(|row| row.id.0).max();
-    let operation = Operation {
+    let mut operation = Operation {
         id: OperationId(last.map_or(1, |last| last + 1)),
         goal,
         stage: Stage::Preparing,
         interrupted: BTreeMap::new(),
         services: [].into(),
+        drain: DrainProgress::default(),
     };
-    // What would refuse the stop is reported now, before any data is copied.
-    let mark = draft.mark();
-    stop(draft, operation.clone())?;
-    draft.rewind(mark);
+    if let Some(node) = operation.goal.drained_node().cloned() {
+        drain::pause(draft, &mut operation, &node)?;
+    } else {
+        // What would refuse the stop is reported now, before any data is copied.
+        let mark = draft.mark();
+        stop(draft, operation.clone())?;
+        draft.rewind(mark);
+    }
     let id = operation.id;
     draft.push(Change::SetOperation(Arc::new(operation)));
-    Ok(Reply::OperationStarted { id })
+    Ok(id)
 }
 
-/// Another user may repeat a rollback.
+/// Another user may repeat a rollback, and a node may get another name.
 fn is_same(one: &Goal, other: &Goal) -> bool {
     let target = |goal: &Goal| match goal {
         Goal::Rollback {
             stack, deployment, ..
         } => Some((stack.clone(), *deployment)),
-        Goal::Move { .. } | Goal::Restore { .. } => None,
+        Goal::Move { .. } | Goal::Restore { .. } | Goal::Drain { .. } => None,
     };
-    one == other || target(one).is_some() && target(one) == target(other)
+    one == other
+        || target(one).is_some() && target(one) == target(other)
+        || one.drained_node().is_some() && one.drained_node() == other.drained_node()
 }
 
 /// Cancels the operations on any of these volumes.
 pub(super) fn cancel(draft: &mut Draft<'_>, volumes: &[String]) -> Result<Reply, CommandError> {
+    cancel_all(draft, operations::claiming(draft.state(), volumes))
+}
+
+/// Cancels the drain of a node, with the move that it is waiting for.
+pub(super) fn cancel_drain(draft: &mut Draft<'_>, node: &NodeId) -> Result<Reply, CommandError> {
+    let state = draft.state();
+    let own = operations::on_node(state, node);
+    let last = own.and_then(|own| state.operation(own.drain.moves.last()?.operation));
+    let rows = last.filter(|row| row.is_active()).into_iter().chain(own);
+    let rows = rows.cloned().collect();
+    cancel_all(draft, rows)
+}
+
+fn cancel_all(
+    draft: &mut Draft<'_>,
+    operations: Vec<Arc<Operation>>,
+) -> Result<Reply, CommandError> {
     let mut goals = Vec::new();
-    for operation in operations::claiming(draft.state(), volumes) {
+    for operation in operations {
         give_way(draft, &operation, Outcome::Canceled)?;
         goals.push(operation.goal.to_string());
     }
@@ -93,6 +126,11 @@ pub(super) fn advance(
                 enter(draft, operation, Stage::Transferring);
             }
         }
+        (Event::Unblocked, Stage::Preparing) => {
+            if let Some(node) = operation.goal.drained_node().cloned() {
+                drain::proceed(draft, operation, &node)?;
+            }
+        }
         (Event::Transferred, Stage::Transferring) => finish(draft, operation)?,
         (Event::Resumed, Stage::Resuming(outcome)) => {
             operation.interrupted.clear();
@@ -106,6 +144,7 @@ pub(super) fn advance(
             | Event::Stopped
             | Event::Transferred
             | Event::Resumed
+            | Event::Unblocked
             | Event::Failed(_),
             _,
         ) => {}
@@ -129,7 +168,12 @@ pub(super) fn after_command(draft: &mut Draft<'_>, before: &State) -> Result<(),
         if operation.stage != Stage::Preparing && one_offs(draft.state()) > one_offs(before) {
             return Err(refusal(&operation));
         }
-        if operation.goal.stack().is_some_and(has_changed) {
+        let drained = operation
+            .goal
+            .drained_node()
+            .and_then(|id| draft.state().nodes.get(id));
+        let is_active_again = drained.is_some_and(|node| node.availability == Availability::Active);
+        if is_active_again || operation.goal.stack().is_some_and(has_changed) {
             give_way(draft, &operation, Outcome::Superseded)?;
         } else if operations::has_lost_copy(draft.state(), &operation)
             && let Some(failure) = operations::failure(draft.state(), &operation)
@@ -174,6 +218,8 @@ fn stop(draft: &mut Draft<'_>, mut operation: Operation) -> Result<(), CommandEr
             snapshots,
             ..
         } => operation.services = rollback::check(draft.state(), stack, *deployment, snapshots)?,
+        // Its moves hold the containers.
+        Goal::Drain { .. } => return Ok(()),
     }
     if let Some(job) = operations::running_job(draft.state(), &operation.goal)
         && operation.goal.stack().is_some()
@@ -240,6 +286,7 @@ fn finish(draft: &mut Draft<'_>, mut operation: Operation) -> Result<(), Command
             // The earlier version starts afresh.
             operation.interrupted.clear();
         }
+        Goal::Drain { .. } => {}
     }
     conclude(draft, operation, outcome);
     Ok(())
@@ -325,7 +372,7 @@ fn fail(
             failure.hint =
                 Some("The data may have been replaced already. Repeat the restore.".into());
         }
-        Goal::Rollback { .. } | Goal::Restore { .. } | Goal::Move { .. } => {}
+        Goal::Rollback { .. } | Goal::Restore { .. } | Goal::Move { .. } | Goal::Drain { .. } => {}
     }
     volume_copies::abort(draft, &operation.id.copy());
     conclude(draft, operation.clone(), Outcome::Failed(failure));
@@ -333,6 +380,9 @@ fn fail(
 }
 
 fn conclude(draft: &mut Draft<'_>, operation: Operation, outcome: Outcome) {
+    if let Some(node) = operation.goal.drained_node() {
+        drain::unpause(draft, &operation, node);
+    }
     let stage = if operation.interrupted.is_empty() {
         Stage::Ended(outcome)
     } else {

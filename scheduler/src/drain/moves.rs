@@ -3,6 +3,7 @@
 //! Volumes move together if a container needs several of them. They go to the node with the lowest [`load`].
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -29,8 +30,15 @@ pub struct VolumeMove {
     pub waits: bool,
 }
 
+/// `data, wal to node2`
+impl fmt::Display for VolumeMove {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} to {}", self.volumes.join(", "), self.hostname)
+    }
+}
+
 /// Returns the moves, and a sentence for each piece of data that cannot move.
-pub(super) fn plan(state: &State, from: &Node) -> (Vec<VolumeMove>, Vec<String>) {
+pub(crate) fn plan(state: &State, from: &Node) -> (Vec<VolumeMove>, Vec<String>) {
     let (mut moves, mut immovable) = (Vec::<VolumeMove>::new(), Vec::new());
     let mut has_anonymous_volumes = false;
     for data in data::loss::on_node(state, &from.id) {

@@ -1,4 +1,4 @@
-//! Waits for a move, a restore or a rollback of data. The cluster completes it even if the client goes away, so Ctrl-C
+//! Waits for a move, a restore, a drain or a rollback of data. The cluster completes it even if the client goes away, so Ctrl-C
 //! has to cancel it.
 
 use hyper::Method;
@@ -34,9 +34,15 @@ pub(crate) async fn cancel(client: &Client, volumes: &[String]) -> CliError {
     if volumes.is_empty() || client.is_dry_run() {
         return CliError::silent(INTERRUPTED);
     }
-    let request = client.send_json(Method::POST, "/x/operations/cancel", &volumes);
+    cancel_with(client.send_json(Method::POST, "/x/operations/cancel", &volumes)).await
+}
+
+/// Like [`cancel`], with any request that describes what it has canceled.
+pub(crate) async fn cancel_with(
+    request: impl Future<Output = Result<Vec<String>, ApiError>>,
+) -> CliError {
     match deploy::interruptible(async { Ok::<_, CliError>(request.await) }).await {
-        Ok(Ok::<Vec<String>, _>(goals)) => {
+        Ok(Ok(goals)) => {
             for goal in goals {
                 output::note(format!("\nCanceled {goal}."));
             }

@@ -1,4 +1,4 @@
-//! An operation: a move, a restore or a rollback of data, which the leader carries out in stages.
+//! An operation: a move, a restore or a rollback of data, or a drain with volumes, which the leader carries out in stages.
 //!
 //! ```text
 //!                            Stalled
@@ -42,6 +42,8 @@ pub struct Operation {
     /// The services that a [`Goal::Rollback`] starts in their earlier version.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub services: BTreeSet<String>,
+    #[serde(default)]
+    pub drain: DrainProgress,
 }
 
 impl Operation {
@@ -95,6 +97,12 @@ pub enum Goal {
         /// `USER@HOST`, for the history.
         by: String,
     },
+    /// `node drain --move-volumes`. It is [`Stage::Preparing`] while its moves, which are operations too, empty the node.
+    Drain {
+        node: NodeId,
+        /// The node's name, for messages.
+        name: String,
+    },
 }
 
 impl Goal {
@@ -108,6 +116,7 @@ impl Goal {
             Self::Rollback { snapshots, .. } => {
                 (snapshots.iter().map(|(name, local)| (name, &local.node))).collect()
             }
+            Self::Drain { .. } => BTreeMap::new(),
         }
     }
 
@@ -122,14 +131,22 @@ impl Goal {
         if let Self::Move { sources, .. } = self {
             nodes.extend(sources.values());
         }
+        nodes.extend(self.drained_node());
         nodes
+    }
+
+    pub fn drained_node(&self) -> Option<&NodeId> {
+        match self {
+            Self::Drain { node, .. } => Some(node),
+            Self::Move { .. } | Self::Restore { .. } | Self::Rollback { .. } => None,
+        }
     }
 
     /// Returns the stack that stops as a whole. Otherwise, only the containers of the volumes stop.
     pub fn stack(&self) -> Option<&str> {
         match self {
             Self::Rollback { stack, .. } => Some(stack),
-            Self::Move { .. } | Self::Restore { .. } => None,
+            Self::Move { .. } | Self::Restore { .. } | Self::Drain { .. } => None,
         }
     }
 }
@@ -149,6 +166,7 @@ impl fmt::Display for Goal {
             Self::Rollback { stack, .. } => {
                 write!(f, "the rollback of project {stack} with its data")
             }
+            Self::Drain { name, .. } => write!(f, "the drain of node {name}"),
         }
     }
 }
@@ -165,6 +183,24 @@ pub struct VolumeRestore {
     pub former_node: Option<NodeId>,
     /// Whether the restore replaces data that is available. Data on a node that is down is set aside instead.
     pub overwrites: bool,
+}
+
+/// What a [`Goal::Drain`] has done so far.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DrainProgress {
+    /// Whether the node was active. It is active again if the drain does not succeed.
+    pub has_paused: bool,
+    pub moves: Vec<DrainMove>,
+}
+
+/// A move that a drain has begun.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DrainMove {
+    pub operation: OperationId,
+    /// `data, wal to node2`
+    pub description: String,
+    /// The containers that have to run again before the next move, and whether each has to be healthy.
+    pub containers: BTreeMap<ContainerId, bool>,
 }
 
 /// How far an operation has come.

@@ -1,7 +1,8 @@
-//! Moves, restores and rollbacks of data, with other commands and failures at each of their stages.
+//! Moves, restores, drains and rollbacks of data, with other commands and failures at each of their stages.
 
 use wharfie_model::backup::{LocalSnapshot, SnapshotMark};
 use wharfie_model::id::NodeId;
+use wharfie_model::node::Availability;
 use wharfie_model::operation::{Failure, Goal, OperationId, Outcome, Stage, VolumeRestore};
 use wharfie_model::task::TaskState;
 use wharfie_model::task_report::Report;
@@ -9,7 +10,7 @@ use wharfie_model::time::Timestamp;
 
 use super::fleet::{Fleet, Leader};
 use crate::backups::before_update;
-use crate::control_plane::command::{Command, DeployOptions, Force, Volumes};
+use crate::control_plane::command::{Command, DeployOptions, Force, NodeUpdate, Volumes};
 use crate::control_plane::tests::world::stack;
 use crate::control_plane::{CommandError, history};
 use crate::operations::{self, Event, Step};
@@ -34,7 +35,7 @@ fn work_until(fleet: &mut Fleet, id: OperationId, is_there: impl Fn(&Stage) -> b
         }
         fleet.settle();
         let event = match operations::next(&fleet.state, fleet.state.operation(id).unwrap(), true) {
-            Step::Prepare | Step::Wait | Step::Done => continue,
+            Step::Prepare | Step::Wait | Step::Settle | Step::Done => continue,
             Step::Stop => Event::Prepared([].into()),
             Step::Report(event) => event,
             Step::Transfer => Event::Transferred,
@@ -443,4 +444,94 @@ fn only_the_latest_operations_are_kept_and_no_number_is_used_twice() {
             .unwrap();
     }
     assert_eq!(fleet.state.operations.len(), 65);
+}
+
+/// Begins the drain of `n1` and its first move.
+fn draining() -> (Fleet, OperationId, OperationId) {
+    let mut fleet = updated();
+    let (node, name) = (NodeId::new("n1"), "n1".to_owned());
+    let id = start(&mut fleet, Goal::Drain { node, name }).unwrap();
+    assert_eq!(availability(&fleet), Availability::Pause);
+    for _ in 0..2 {
+        let event = Event::Unblocked;
+        fleet
+            .command(Command::AdvanceOperation { id, event })
+            .unwrap();
+    }
+    let [begun] = &fleet.state.operation(id).unwrap().drain.moves[..] else {
+        panic!("a repeated event has begun another move");
+    };
+    let first = begun.operation;
+    (fleet, id, first)
+}
+
+fn availability(fleet: &Fleet) -> Availability {
+    fleet.state.nodes[&NodeId::new("n1")].availability
+}
+
+#[test]
+fn a_drain_waits_for_its_move_and_for_the_containers() {
+    let (mut fleet, id, first) = draining();
+    let step =
+        |fleet: &Fleet| operations::next(&fleet.state, fleet.state.operation(id).unwrap(), false);
+    work_until(&mut fleet, first, |stage| *stage == Stage::Transferring);
+    assert_eq!(step(&fleet), Step::Wait);
+    let event = Event::Transferred;
+    fleet
+        .command(Command::AdvanceOperation { id: first, event })
+        .unwrap();
+    assert_eq!(step(&fleet), Step::Settle);
+    assert_eq!(complete(&mut fleet, id), Outcome::Succeeded);
+    assert_eq!(availability(&fleet), Availability::Drain);
+    assert_ne!(home(&fleet), "n1");
+    assert_eq!(serving(&fleet), "1:v2, 1:v2");
+}
+
+#[test]
+fn a_drain_that_does_not_succeed_ends_its_pause() {
+    type Interruption = fn(&mut Fleet, OperationId);
+    let interruptions: [(Interruption, &str); 4] = [
+        (|fleet, first| fail(fleet, first), "Failed"),
+        (
+            |fleet, _| {
+                fleet
+                    .command(Command::CancelDrain {
+                        node: NodeId::new("n1"),
+                    })
+                    .unwrap()
+            },
+            "Canceled",
+        ),
+        (
+            |fleet, _| {
+                let update = NodeUpdate {
+                    availability: Some(Availability::Active),
+                    ..NodeUpdate::default()
+                };
+                fleet
+                    .command(Command::UpdateNode {
+                        node: "n1".into(),
+                        update,
+                    })
+                    .unwrap();
+            },
+            "Superseded",
+        ),
+        (
+            |fleet, first| {
+                for node in ["n2", "n3"] {
+                    fleet.fails_on("db", node);
+                }
+                complete(fleet, first);
+            },
+            "has moved, but container shop-db-1 has not started again",
+        ),
+    ];
+    for (interrupt, expected) in interruptions {
+        let (mut fleet, id, first) = draining();
+        interrupt(&mut fleet, first);
+        let outcome = format!("{:?}", complete(&mut fleet, id));
+        assert!(outcome.contains(expected), "{outcome}");
+        assert_eq!(availability(&fleet), Availability::Active, "{expected}");
+    }
 }

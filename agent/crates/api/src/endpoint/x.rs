@@ -327,6 +327,14 @@ described_endpoints! {
         NodeDrain { node } = GET "/x/nodes/{node}/drain",
             state: Response, node: Manager, token: Deny, session: Deny, peer: Deny,
             request: Empty, response: Json<DrainStatus>;
+        /// Moves a node's volumes to other nodes, drains it, and describes the moves.
+        DrainNode { node } = POST "/x/nodes/{node}/drain",
+            state: Lookup, node: Manager, token: Deny, session: Deny, peer: Deny,
+            request: Empty, response: Json<Vec<String>>;
+        /// Cancels the drain that is moving a node's volumes, and describes what was canceled.
+        CancelDrain { node } = DELETE "/x/nodes/{node}/drain",
+            state: Lookup, node: Manager, token: Deny, session: Deny, peer: Deny,
+            request: Empty, response: Json<Vec<String>>;
         /// Changes a node.
         UpdateNode { node } = POST "/x/nodes/{node}",
             state: Lookup, node: Manager, token: Deny, session: Deny, peer: Deny,

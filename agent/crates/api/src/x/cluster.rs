@@ -20,7 +20,7 @@ use wharfie_model::node::Role;
 use wharfie_sys::error_chain::ErrorChain;
 use wharfie_sys::time_format;
 
-use super::{alerts, cluster_backup, sources, ui_tokens};
+use super::{alerts, cluster_backup, operations, sources, ui_tokens};
 use crate::Context;
 use crate::endpoint::ClusterEndpoint;
 use crate::endpoint::body::{Created, Empty, Json};
@@ -85,6 +85,14 @@ pub(crate) async fn route(
             let state = context.state();
             let node = find_node(&state, resolve_self(&context, node))?;
             Ok(Json(scheduler::drain::of(&state, node)))
+        },
+        E::DrainNode { node } => {
+            let node = find_node(&context.state(), resolve_self(&context, node))?.clone();
+            operations::drain(&context, &node).await
+        },
+        E::CancelDrain { node } => {
+            let node = find_node(&context.state(), resolve_self(&context, node))?.clone();
+            operations::cancel_drain(&context, &node).await
         },
         E::UpdateNode { node } => update(&context, request, node).await,
         E::FenceNode { node } => {

@@ -9,8 +9,10 @@ use std::sync::Arc;
 use http::StatusCode;
 use scheduler::control_plane::{Command, Reply, operation_refusal};
 use scheduler::operations;
+use wharfie_model::node::Node;
 use wharfie_model::operation::{Goal, Operation, Outcome, Stage};
 
+use super::restored_workers::wait_for_restored_workers;
 use crate::Context;
 use crate::docker::lifecycle::wait_for_state;
 use crate::endpoint::body::Json;
@@ -60,10 +62,28 @@ pub(super) async fn cancel(
     context: &Context,
     volumes: Vec<String>,
 ) -> ApiResult<Json<Vec<String>>> {
-    let answer = context
-        .command(Command::CancelOperations { volumes })
-        .await?;
-    match answer.reply {
+    send_cancellation(context, Command::CancelOperations { volumes }).await
+}
+
+/// `POST /x/nodes/{node}/drain`
+pub(super) async fn drain(context: &Context, node: &Node) -> ApiResult<Json<Vec<String>>> {
+    wait_for_restored_workers(context).await?;
+    let goal = Goal::Drain {
+        node: node.id.clone(),
+        name: node.name().to_owned(),
+    };
+    let (operation, _) = run(context, goal).await?;
+    Ok(Json(scheduler::drain::begun_moves(&operation.drain)))
+}
+
+/// `DELETE /x/nodes/{node}/drain`
+pub(super) async fn cancel_drain(context: &Context, node: &Node) -> ApiResult<Json<Vec<String>>> {
+    let node = node.id.clone();
+    send_cancellation(context, Command::CancelDrain { node }).await
+}
+
+async fn send_cancellation(context: &Context, command: Command) -> ApiResult<Json<Vec<String>>> {
+    match context.command(command).await?.reply {
         Reply::OperationsCanceled { goals } => Ok(Json(goals)),
         other => Err(EngineError::Internal(format!("unexpected reply {other:?}"))),
     }

@@ -66,6 +66,8 @@ impl Payload {
                     sources.push((volume.clone(), Source::Local(local.at)));
                 }
             }
+            // Its moves have the data.
+            Goal::Drain { .. } => {}
         }
         let mut fetched = Vec::new();
         for (node, sources) in downloads {

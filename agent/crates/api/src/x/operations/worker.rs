@@ -21,6 +21,8 @@ use crate::error::EngineError;
 use crate::x::volumes::users::{self, VolumeUsers};
 
 const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// The same as the default `start_timeout` of an update.
+const SETTLE_TIMEOUT: Duration = Duration::from_mins(10);
 /// How often data that was prepared before is prepared again. This outlasts the time after which a node counts as down.
 const MAX_RETRIES: u32 = 10;
 
@@ -113,7 +115,7 @@ async fn take(
             *payload = Some(Box::pin(Payload::prepare(context, goal)).await?);
             return Ok(());
         }
-        Step::Wait => return wait(context, operation).await,
+        Step::Wait | Step::Settle => return wait(context, operation, &step).await,
         Step::Stop => {
             let tasks = operations::affected(&context.state(), goal);
             let users = VolumeUsers::among(context, tasks).await;
@@ -147,17 +149,19 @@ async fn take(
     report(context, id, event).await
 }
 
-/// Returns when the operation has another step. Only the stop of its containers has a time limit.
-async fn wait(context: &Context, operation: &Operation) -> Result<(), EngineError> {
-    let has_step = |state: &State| operations::next(state, operation, true) != Step::Wait;
+/// Returns when the operation has another step. Only the stop and the start of containers have a time limit.
+async fn wait(context: &Context, operation: &Operation, step: &Step) -> Result<(), EngineError> {
+    let has_step = |state: &State| operations::next(state, operation, true) != *step;
     let waiting = wait_for_state(context, |state| has_step(state).then_some(()));
-    if operation.stage != Stage::Stopping {
-        return waiting.await;
-    }
-    timeout(users::STOP_TIMEOUT, waiting).await.map_err(|_| {
-        let minutes = users::STOP_TIMEOUT.as_secs() / 60;
+    let (limit, verb) = match (step, &operation.stage) {
+        (Step::Settle, _) => (SETTLE_TIMEOUT, "serve again"),
+        (_, Stage::Stopping) => (users::STOP_TIMEOUT, "stop"),
+        _ => return waiting.await,
+    };
+    timeout(limit, waiting).await.map_err(|_| {
+        let minutes = limit.as_secs() / 60;
         EngineError::Conflict(format!(
-            "{} has failed: its containers did not stop within {minutes} minutes",
+            "{} has failed: its containers did not {verb} within {minutes} minutes",
             operation.goal
         ))
     })?

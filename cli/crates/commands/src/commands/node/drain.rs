@@ -1,29 +1,24 @@
-//! `node drain`: empties a node, optionally with its volumes.
-//!
-//! ```text
-//! --move-volumes: pause the node ─► move its volumes ─┐
-//!                                                     └► drain ─► --wait: until no container runs
-//! ```
-//!
-//! The volumes move first, because a drained node would stop their containers for the whole copy.
+//! `node drain`: empties a node, optionally with its volumes. The cluster does the work, and this command shows it.
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use hyper::Method;
 use scheduler::control_plane::command::NodeUpdate;
-use scheduler::drain::{DrainStatus, VolumeMove};
-use wharfie_api_types::x::volume::MoveRequest;
+use scheduler::drain::{self, DrainStatus};
 use wharfie_client::{Client, escape};
 use wharfie_model::node::{Availability, NodeState};
+use wharfie_model::operation::Failure;
 use wharfie_model::quantity::plural;
 use wharfie_output as output;
 
 use super::update_node;
 use crate::commands::CommandResult;
+use crate::deploy;
 use crate::error::CliError;
 use crate::nodes::warn_about_cluster;
-use crate::volume_move::VolumeMover;
+use crate::operation;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -45,8 +40,7 @@ pub(super) struct Args {
 impl Args {
     pub(super) async fn run(self, client: &Client) -> CommandResult {
         let seconds = self.wait_timeout.filter(|it| *it > 0).unwrap_or(u64::MAX);
-        let draining = VolumeMover::run(client, async |mover| self.drain(client, mover).await);
-        let draining = tokio::time::timeout(Duration::from_secs(seconds), draining);
+        let draining = tokio::time::timeout(Duration::from_secs(seconds), self.drain(client));
         draining.await.map_err(|_| {
             let (node, waited) = (&self.node, plural(seconds, "second"));
             CliError::new(format!("node {node} is not empty after {waited}"))
@@ -57,63 +51,70 @@ impl Args {
         Ok(ExitCode::SUCCESS)
     }
 
-    async fn drain(&self, client: &Client, mover: &mut VolumeMover) -> Result<(), CliError> {
-        if self.move_volumes {
-            self.move_all_volumes(client, mover).await?;
+    async fn drain(&self, client: &Client) -> Result<(), CliError> {
+        if self.move_volumes && !client.is_dry_run() {
+            let moved = operation::until_interrupted(self.drain_with_volumes(client)).await;
+            let Some(result) = moved else {
+                let path = path(&self.node);
+                return Err(operation::cancel_with(client.call_json(Method::DELETE, &path)).await);
+            };
+            result?;
+        } else {
+            if self.move_volumes {
+                self.list_moves(client).await?;
+            }
+            let update = NodeUpdate {
+                availability: Some(Availability::Drain),
+                ..NodeUpdate::default()
+            };
+            update_node(client, &self.node, &update).await?;
         }
-        self.set_availability(client, Availability::Drain).await?;
         if self.wait {
-            self.wait_until_empty(client).await
+            deploy::interruptible(self.wait_until_empty(client)).await
         } else {
             warn_about_budget(client, &self.node).await
         }
     }
 
-    async fn move_all_volumes(
-        &self,
-        client: &Client,
-        mover: &mut VolumeMover,
-    ) -> Result<(), CliError> {
-        let status = self.movable_status(client).await?;
-        if client.is_dry_run() {
-            (status.moves.iter()).for_each(|it| output::would(format!("move {}", describe(it))));
-            return Ok(());
-        }
-        if status.availability == Availability::Active {
-            self.set_availability(client, Availability::Pause).await?;
-        }
-        let mut announced = BTreeSet::new();
-        loop {
-            let status = self.movable_status(client).await?;
-            if status.availability == Availability::Active {
-                return Err(self.canceled());
+    async fn drain_with_volumes(&self, client: &Client) -> Result<(), CliError> {
+        let (path, mut shown) = (path(&self.node), BTreeSet::new());
+        let mut show = |lines: Vec<String>| {
+            for line in lines {
+                if shown.insert(line.clone()) {
+                    output::note(line);
+                }
             }
-            let Some(next) = status.moves.into_iter().next() else {
-                return Ok(());
-            };
-            if announced.insert(describe(&next)) {
-                output::note(format!("Moving {}", describe(&next)));
+        };
+        let progress = async {
+            loop {
+                tokio::time::sleep(POLL_INTERVAL).await;
+                // The other request reports what fails.
+                if let Ok(status) = client.get::<DrainStatus>(&path).await {
+                    show(status.progress);
+                }
             }
-            let request = MoveRequest {
-                volumes: next.volumes,
-                node: next.node,
-                overwrite: false,
-            };
-            let attempt = mover.attempt(client, &request).await;
-            attempt.map_err(|error| error.hint(self.retry_hint()))?;
-        }
+        };
+        let moves = tokio::select! {
+            result = client.call_json(Method::POST, &path) => result.map_err(operation::explain)?,
+            never = progress => never,
+        };
+        show(moves);
+        Ok(())
     }
 
-    /// Returns the node's status, and fails if some of its data cannot move.
-    async fn movable_status(&self, client: &Client) -> Result<DrainStatus, CliError> {
+    /// Prints the moves of a dry run, and fails if some of the node's data cannot move.
+    async fn list_moves(&self, client: &Client) -> Result<(), CliError> {
         let status = self.responsive_status(client).await?;
-        if status.immovable.is_empty() {
-            return Ok(status);
+        if !status.immovable.is_empty() {
+            let Failure { message, hint } = drain::refusal(&self.node, &status.immovable);
+            return Err(hint
+                .into_iter()
+                .fold(CliError::new(message), CliError::hint));
         }
-        let (node, reasons) = (&self.node, status.immovable.join("\n  "));
-        Err(CliError::new(format!("node {node} has data that cannot move:\n  {reasons}")).hint(
-            "Move the other volumes with `wharfie volume move`, and drain without `--move-volumes`. That stops the containers whose data stays.",
-        ))
+        for planned in &status.moves {
+            output::would(format!("move {planned}"));
+        }
+        Ok(())
     }
 
     async fn wait_until_empty(&self, client: &Client) -> Result<(), CliError> {
@@ -161,18 +162,6 @@ impl Args {
         Err(CliError::new(text).hint("`wharfie node ls` shows the status of the node."))
     }
 
-    async fn set_availability(
-        &self,
-        client: &Client,
-        availability: Availability,
-    ) -> Result<(), CliError> {
-        let update = NodeUpdate {
-            availability: Some(availability),
-            ..NodeUpdate::default()
-        };
-        update_node(client, &self.node, &update).await.map(drop)
-    }
-
     fn canceled(&self) -> CliError {
         CliError::new(format!(
             "another command has ended the drain of node {}",
@@ -183,7 +172,7 @@ impl Args {
     fn retry_hint(&self) -> String {
         let node = &self.node;
         format!(
-            "Node {node} gets no new containers. Check `wharfie why` and repeat the command, or cancel with `wharfie node update --availability active {node}`."
+            "The drain goes on. Check `wharfie why` and repeat the command, or cancel with `wharfie node update --availability active {node}`."
         )
     }
 }
@@ -201,8 +190,4 @@ pub(super) async fn warn_about_budget(client: &Client, node: &str) -> Result<(),
 
 fn path(node: &str) -> String {
     format!("/x/nodes/{}/drain", escape(node))
-}
-
-fn describe(planned: &VolumeMove) -> String {
-    format!("{} to {}", planned.volumes.join(", "), planned.hostname)
 }

@@ -17,7 +17,7 @@ use crate::deploy;
 use crate::error::CliError;
 use crate::project::Context;
 use crate::unclean_stops::{FailedHook, Stopped};
-use crate::volume_move::VolumeMover;
+use crate::volume_move;
 
 /// Back up a volume's data; containers that use it are stopped or paused meanwhile
 #[derive(Debug, clap::Args)]
@@ -157,11 +157,7 @@ impl MoveArgs {
         (context.stops)
             .watch(&client, Stopped::Any, FailedHook::Warns)
             .await?;
-        VolumeMover::run(&client, async |mover| {
-            while !mover.attempt(&client, &request).await? {}
-            Ok(())
-        })
-        .await?;
+        volume_move::run(&client, &request).await?;
         for volume in &request.volumes {
             output::line(volume);
         }
