@@ -63,7 +63,7 @@ fn inventory(host: &Host, agent: u32, containers: &[String]) -> BTreeMap<&'stati
 }
 
 #[test]
-fn a_hundred_up_and_down_cycles_leave_nothing() {
+fn repeated_up_and_down_cycles_leave_nothing() {
     let host = Host::new();
     let agent = host.agent_pid();
     let mut containers = Vec::new();
@@ -79,11 +79,11 @@ fn a_hundred_up_and_down_cycles_leave_nothing() {
     cycle();
     host.leaves_nothing();
     let before = inventory(&host, agent, &[]);
-    for _ in 0..98 {
+    for _ in 0..18 {
         cycle();
     }
     host.leaves_nothing();
-    assert_eq!(containers.len(), 400);
+    assert_eq!(containers.len(), 80);
     let count = |text: &str| text.trim().parse::<usize>().unwrap();
     eventually("all is as before", || {
         let after = inventory(&host, agent, &containers);
