@@ -678,15 +678,15 @@ fn a_rollback_cancels_the_run_that_a_failed_deployment_left_waiting() {
 #[test]
 fn a_rollback_starts_a_failed_service_only_if_it_ran_before_the_undone_deployment() {
     for (was_running, started) in [(true, "web"), (false, "")] {
-        let mut world = deployed(&["web v1 checked"]);
+        let mut world = deployed(&["web v1 volume data checked"]);
         world.fate("bad", Fate::Exit(1));
         world.crash("shop-web-1", 1);
         world.fate("v1", Fate::Health(HealthStatus::Healthy));
         if was_running {
-            world.up("web v1 checked").unwrap();
+            world.up("web v1 volume data checked").unwrap();
             world.finish_update();
         }
-        world.up("web bad checked").unwrap();
+        world.up("web bad volume data checked").unwrap();
         world.finish_update();
         world.take_trace();
         let command = rollback_of(&[], Some(1));
