@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use wharfie_model::id::{ContainerId, NodeId};
-use wharfie_model::node::NodeState;
+use wharfie_model::node::{Availability, Node, NodeState};
 use wharfie_model::operation::{Failure, Goal, Interrupted, Operation, Stage};
 use wharfie_model::task::{DesiredState, Task};
 
@@ -110,10 +110,34 @@ pub fn failure(state: &State, operation: &Operation) -> Option<Failure> {
             Some(node) => Some(format!("node {} is not responding", node.name())),
         });
     let of_copy = || has_lost_copy(state, operation).then(|| "a volume was removed".to_owned());
+    let of_destination = || {
+        let node = closed_destination(state, operation)?.name();
+        Some(format!("node {node} no longer accepts new containers"))
+    };
+    let cause = of_node.or_else(of_copy).or_else(of_destination)?;
     Some(Failure {
-        message: format!("{goal} has failed: {}", of_node.or_else(of_copy)?),
+        message: format!("{goal} has failed: {cause}"),
         hint: None,
     })
+}
+
+/// Returns a node that is to get a volume from another one, and was paused or drained since. The volume's containers
+/// could not follow it.
+pub(crate) fn closed_destination<'a>(
+    state: &'a State,
+    operation: &Operation,
+) -> Option<&'a Arc<Node>> {
+    if operation.is_replacing_data() {
+        return None;
+    }
+    operation
+        .goal
+        .destinations()
+        .into_iter()
+        .find_map(|(name, to)| {
+            let moves = state.volumes.get(name)?.node()? != to;
+            (state.nodes.get(to)).filter(|node| moves && node.availability != Availability::Active)
+        })
 }
 
 /// Returns whether the copy that holds the operation's containers has ended before the operation, or is about to.

@@ -175,10 +175,11 @@ pub(super) fn after_command(draft: &mut Draft<'_>, before: &State) -> Result<(),
         let is_active_again = drained.is_some_and(|node| node.availability == Availability::Active);
         if is_active_again || operation.goal.stack().is_some_and(has_changed) {
             give_way(draft, &operation, Outcome::Superseded)?;
-        } else if operations::has_lost_copy(draft.state(), &operation)
+        } else if (operations::has_lost_copy(draft.state(), &operation)
+            || operations::closed_destination(draft.state(), &operation).is_some())
             && let Some(failure) = operations::failure(draft.state(), &operation)
         {
-            // The worker would report this too, but only after the containers have started.
+            // The worker would report this too, but only after the containers have started, or the data has moved.
             fail(draft, &operation, failure)?;
         }
     }

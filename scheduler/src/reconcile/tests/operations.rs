@@ -395,6 +395,35 @@ fn a_move_fails_with_its_destination() {
     }
 }
 
+fn set_availability(fleet: &mut Fleet, node: &str, availability: Availability) {
+    let update = NodeUpdate {
+        availability: Some(availability),
+        ..NodeUpdate::default()
+    };
+    let node = node.to_owned();
+    fleet.command(Command::UpdateNode { node, update }).unwrap();
+}
+
+#[test]
+fn a_move_fails_if_its_destination_is_drained_or_paused() {
+    for at in ACTIVE {
+        for availability in [Availability::Drain, Availability::Pause] {
+            let (mut fleet, id) = begun(&move_to("n1", "n2"), &at);
+            set_availability(&mut fleet, "n2", availability);
+            // The worker has not noticed yet.
+            let event = Event::Transferred;
+            fleet
+                .command(Command::AdvanceOperation { id, event })
+                .unwrap();
+            assert!(
+                matches!(complete(&mut fleet, id), Outcome::Failed(_)),
+                "{at:?}"
+            );
+            assert_eq!((fleet.serving("db").as_str(), home(&fleet)), ("1:v2", "n1"));
+        }
+    }
+}
+
 #[test]
 fn what_would_refuse_the_stop_refuses_the_start() {
     let mut fleet = updated();
