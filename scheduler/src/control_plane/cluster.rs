@@ -176,6 +176,9 @@ pub(super) fn update(
         return Err(CommandError::InvalidLabel { label });
     }
     let mut node = (**find_node(draft.state(), node)?).clone();
+    if let Some(Availability::Active | Availability::Pause) = update.availability {
+        super::operation::supersede_drain(draft, &node.id)?;
+    }
     if update.role == Some(Role::Worker) && node.role == Role::Manager {
         check_quorum_without(draft, &node)?;
     }

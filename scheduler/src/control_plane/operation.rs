@@ -10,7 +10,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use wharfie_model::id::NodeId;
-use wharfie_model::node::Availability;
 use wharfie_model::operation::{
     DrainProgress, Failure, Goal, Operation, OperationId, Outcome, Stage, VolumeRestore,
 };
@@ -93,6 +92,12 @@ pub(super) fn cancel_drain(draft: &mut Draft<'_>, node: &NodeId) -> Result<Reply
     cancel_all(draft, rows)
 }
 
+/// Ends the drain of a node that a user makes active or pauses. The move that is under way goes on.
+pub(super) fn supersede_drain(draft: &mut Draft<'_>, node: &NodeId) -> Result<(), CommandError> {
+    let drain = operations::on_node(draft.state(), node).cloned();
+    drain.map_or(Ok(()), |drain| give_way(draft, &drain, Outcome::Superseded))
+}
+
 fn cancel_all(
     draft: &mut Draft<'_>,
     operations: Vec<Arc<Operation>>,
@@ -168,12 +173,7 @@ pub(super) fn after_command(draft: &mut Draft<'_>, before: &State) -> Result<(),
         if operation.stage != Stage::Preparing && one_offs(draft.state()) > one_offs(before) {
             return Err(refusal(&operation));
         }
-        let drained = operation
-            .goal
-            .drained_node()
-            .and_then(|id| draft.state().nodes.get(id));
-        let is_active_again = drained.is_some_and(|node| node.availability == Availability::Active);
-        if is_active_again || operation.goal.stack().is_some_and(has_changed) {
+        if operation.goal.stack().is_some_and(has_changed) {
             give_way(draft, &operation, Outcome::Superseded)?;
         } else if (operations::has_lost_copy(draft.state(), &operation)
             || operations::closed_destination(draft.state(), &operation).is_some())

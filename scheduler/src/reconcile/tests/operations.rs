@@ -532,18 +532,7 @@ fn a_drain_that_does_not_succeed_ends_its_pause() {
             "Canceled",
         ),
         (
-            |fleet, _| {
-                let update = NodeUpdate {
-                    availability: Some(Availability::Active),
-                    ..NodeUpdate::default()
-                };
-                fleet
-                    .command(Command::UpdateNode {
-                        node: "n1".into(),
-                        update,
-                    })
-                    .unwrap();
-            },
+            |fleet, _| set_availability(fleet, "n1", Availability::Active),
             "Superseded",
         ),
         (
@@ -563,4 +552,13 @@ fn a_drain_that_does_not_succeed_ends_its_pause() {
         assert!(outcome.contains(expected), "{outcome}");
         assert_eq!(availability(&fleet), Availability::Active, "{expected}");
     }
+}
+
+#[test]
+fn a_later_pause_supersedes_a_drain_and_lasts() {
+    let (mut fleet, id, first) = draining();
+    set_availability(&mut fleet, "n1", Availability::Pause);
+    assert_eq!(complete(&mut fleet, first), Outcome::Succeeded);
+    assert_eq!(complete(&mut fleet, id), Outcome::Superseded);
+    assert_eq!(availability(&fleet), Availability::Pause);
 }
