@@ -220,6 +220,7 @@ pub(super) fn record(
         changed: entry.changed,
         adjusted,
         found_running: deploy::rollback::running_services(before, name),
+        found_failed: deploy::rollback::failed_services(before, name),
         restores: Vec::new(),
         promotions: Vec::new(),
         snapshots: entry.snapshots,

@@ -32,6 +32,9 @@ pub struct Deployment {
     /// the deployment runs them.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub found_running: BTreeSet<String>,
+    /// The same for services that had failed. Undoing the deployment runs them if it changes them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub found_failed: BTreeSet<String>,
     /// Services whose update began earlier and is still in progress. Its result also applies to
     /// this deployment.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -1,8 +1,8 @@
 //! Decides which services a rollback starts. Unlike `up`, it asks for earlier definitions, not for running containers.
 //!
-//! A service runs afterwards if it runs now, or did just before the first deployment that is undone. That deployment
-//! has recorded it, so nothing here guesses whether a service is a server or a tool. What a user has stopped stays
-//! stopped, and work that has completed is not repeated.
+//! A service runs afterwards if it runs now, or did just before the first deployment that is undone. One that had
+//! crashed by then runs if the rollback changes it. That deployment has recorded both, so nothing here guesses whether a
+//! service is a server or a tool. What a user has stopped stays stopped, and work that has completed is not repeated.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -96,18 +96,23 @@ fn has_ended(state: &State, task: &Task) -> bool {
     has_exited && restart::is_final(state, task)
 }
 
-/// Returns the services that a deployment records as running. Jobs and migrations are meant to end, so they do not
-/// count.
+/// Returns the services that a deployment records as running.
 pub(in crate::control_plane) fn running_services(state: &State, stack: &str) -> BTreeSet<String> {
-    let runs = |service: &&Arc<Service>| {
+    services_with(state, stack, &[Activity::Running, Activity::Waiting])
+}
+
+/// Returns the services that a deployment records as failed.
+pub(in crate::control_plane) fn failed_services(state: &State, stack: &str) -> BTreeSet<String> {
+    services_with(state, stack, &[Activity::Failed])
+}
+
+/// Jobs and migrations are meant to end, so they do not count.
+fn services_with(state: &State, stack: &str, activities: &[Activity]) -> BTreeSet<String> {
+    let services = state.stack_services(stack).filter(|service| {
         service.removal.is_none()
             && (service.is_scheduled() || !slot::runs_once(state, service))
-            && matches!(
-                Activity::of(state, service),
-                Activity::Running | Activity::Waiting
-            )
-    };
-    let services = state.stack_services(stack).filter(runs);
+            && activities.contains(&Activity::of(state, service))
+    });
     services.map(|service| service.spec.name.clone()).collect()
 }
 
@@ -180,7 +185,10 @@ fn is_to_run(before: &State, scope: &Scope<'_>, service: &Service) -> bool {
     let was_running = || {
         let mut records = history::deployments(before, scope.stack);
         let first_undone = records.find(|record| scope.target.is_some_and(|to| record.number > to));
-        first_undone.is_none_or(|record| record.found_running.contains(name))
+        first_undone.is_none_or(|record| {
+            record.found_running.contains(name)
+                || record.found_failed.contains(name) && scope.changed.contains(name)
+        })
     };
     let is_named = scope.is_named && scope.selected.contains(name);
     let returns_to_completed_version = (before.service(&service.id)).is_some_and(|old| {

@@ -676,15 +676,14 @@ fn a_rollback_cancels_the_run_that_a_failed_deployment_left_waiting() {
 
 /// Ports and health checks once made a service count as a server, which a rollback started.
 #[test]
-fn a_rollback_starts_a_failed_service_only_if_it_ran_before_the_undone_deployment() {
-    for (was_running, started) in [(true, "web"), (false, "")] {
+fn a_rollback_starts_a_failed_service_unless_it_was_stopped_before_the_undone_deployment() {
+    for (was_stopped, started) in [(false, "web"), (true, "")] {
         let mut world = deployed(&["web v1 volume data checked"]);
         world.fate("bad", Fate::Exit(1));
-        world.crash("shop-web-1", 1);
-        world.fate("v1", Fate::Health(HealthStatus::Healthy));
-        if was_running {
-            world.up("web v1 volume data checked").unwrap();
-            world.finish_update();
+        if was_stopped {
+            run(&mut world, stop(&["web"]));
+        } else {
+            world.crash("shop-web-1", 1);
         }
         world.up("web bad volume data checked").unwrap();
         world.finish_update();
@@ -692,7 +691,7 @@ fn a_rollback_starts_a_failed_service_only_if_it_ran_before_the_undone_deploymen
         let command = rollback_of(&[], Some(1));
         let warnings = crate::plan::warnings_of(world.plane.state(), "shop", command.clone());
         let is_told = warnings.iter().any(|it| it.contains("`wharfie start web`"));
-        assert_eq!(is_told, !was_running, "{warnings:?}");
+        assert_eq!(is_told, was_stopped, "{warnings:?}");
         run(&mut world, command);
         assert_eq!(started_services(&mut world), started);
     }
