@@ -8,6 +8,7 @@ mod data;
 mod dense_graphs;
 mod disruption;
 mod drain;
+mod drained_starts;
 mod failed_updates;
 mod fencing;
 mod fleet;

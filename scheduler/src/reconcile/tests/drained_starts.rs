@@ -1,0 +1,40 @@
+//! Drains a node whose container has been assigned to it, and has not been reported yet. It may be running.
+
+use std::sync::Arc;
+
+use wharfie_model::task::{DesiredState, Task, TaskState, TaskStatus};
+
+use super::fleet::{Fate, Fleet};
+use crate::reconcile::slot;
+use crate::state::Change;
+
+/// Returns the owner and its successor. Their nodes report nothing.
+fn drained(file: &str) -> (Fleet, Arc<Task>, Arc<Task>) {
+    let mut fleet = Fleet::new("n1\nn2");
+    fleet.fates.insert("v1".into(), Fate::Pulls);
+    fleet.up(file);
+    let owner = fleet.task("v1");
+    fleet.drain(owner.node.as_ref().unwrap().as_str());
+    fleet.settle();
+    let service = fleet.state.service_of(&owner).unwrap();
+    let successor = slot::successor(&fleet.state, service, 1).unwrap().clone();
+    (fleet, owner, successor)
+}
+
+fn observe(fleet: &mut Fleet, task: &Task, state: TaskState, anonymous_volumes: bool) {
+    let status = TaskStatus {
+        anonymous_volumes,
+        ..TaskStatus::new(state, fleet.now, "reported")
+    };
+    fleet.change(|_| vec![Change::Observe(task.id.clone(), Box::new(status))]);
+    fleet.settle();
+}
+
+#[test]
+fn a_successor_with_anonymous_volumes_waits_for_the_report() {
+    for (has_volumes, desired) in [(true, DesiredState::Ready), (false, DesiredState::Running)] {
+        let (mut fleet, _, successor) = drained("db v1");
+        observe(&mut fleet, &successor, TaskState::Ready, has_volumes);
+        assert_eq!(fleet.state.tasks[&successor.id].desired, desired);
+    }
+}
