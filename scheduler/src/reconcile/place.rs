@@ -606,7 +606,7 @@ impl<'a> Displaced<'a> {
     }
 
     /// Returns whether a job or a migration has exited for good. A replacement would run it again.
-    fn has_finished(&self, task: &Task) -> bool {
+    pub(super) fn has_finished(&self, task: &Task) -> bool {
         matches!(task.status.state, TaskState::Complete | TaskState::Failed)
             && slot::must_not_repeat(self.state, task)
             && restart::is_final(self.state, task)

@@ -89,7 +89,7 @@ pub(super) fn successor(
 }
 
 fn is_unwanted(state: &State, service: &Service, slot: &Slot, new: &Task, cause: Cause) -> bool {
-    let owner = owner_of(state, slot);
+    let (owner, displaced) = (owner_of(state, slot), Displaced::of(state, service));
     let is_stopped = held(slot) == Held::ByUser
         && (cause != Cause::Create
             || new.desired == DesiredState::Running
@@ -98,14 +98,16 @@ fn is_unwanted(state: &State, service: &Service, slot: &Slot, new: &Task, cause:
         Cause::Update | Cause::Create => {
             new.version != service.version && !serves_alone(state, service, slot)
         }
-        Cause::Move => false,
+        // Nothing is left to move, and the successor would repeat the work.
+        Cause::Move => {
+            held(slot) != Held::ForSuccessor
+                && owner.is_some_and(|owner| displaced.has_finished(owner))
+        }
     };
     is_stopped
         || is_outdated
         || owner.is_some_and(|owner| lacks_data(state, service, owner, new))
-        || Displaced::of(state, service)
-            .ineligible_reason(new)
-            .is_some()
+        || displaced.ineligible_reason(new).is_some()
 }
 
 /// Returns whether the slot serves only through its successor.

@@ -38,3 +38,13 @@ fn a_successor_with_anonymous_volumes_waits_for_the_report() {
         assert_eq!(fleet.state.tasks[&successor.id].desired, desired);
     }
 }
+
+#[test]
+fn a_job_that_finishes_does_not_run_again_on_another_node() {
+    let (mut fleet, owner, successor) = drained("report v1 job 1/1");
+    observe(&mut fleet, &owner, TaskState::Complete, false);
+    fleet.fates.clear();
+    fleet.run(60);
+    assert_eq!(fleet.state.container(&successor.container), None);
+    assert!(slot::is_owner(&fleet.state, &owner));
+}
