@@ -50,6 +50,10 @@ fn remove_node(host: usize) -> Command {
 pub(crate) fn finish_leave(world: &mut World, host: usize, was_refused: bool) {
     if was_refused {
         world.removed.remove(&host);
+        // The repair of all faults has left out the hosts that were leaving.
+        if world.is_healing && !world.hosts[host].is_up {
+            world.boot(host);
+        }
         return;
     }
     world.crash(host);
