@@ -6,7 +6,8 @@
 //!   whose slots are empty once it has completed.
 //!
 //! Containers that are unhealthy, restarted, on a node that is down or drained, or surplus stop for
-//! other reasons. So do the users of a volume that is being copied, or of a network that is replaced.
+//! other reasons. So do the users of a volume that is being copied, or of a network that is replaced,
+//! and a sidecar whose restart has become a move, because the container that it joins is on another node now.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -126,7 +127,12 @@ fn stops_for_update(state: &State, service: &Service, task: &Task) -> bool {
     let loses_network = (task.attachments.iter())
         .filter_map(|attachment| state.networks.get(&attachment.network))
         .any(|network| network.successor.is_some());
+    let is_moving = slot::last(state, service, task.slot)
+        .is_some_and(|last| last.container != task.container && last.version == task.version);
+    let spec = service.versions.get(&task.version);
+    let follows_another = is_moving && spec.is_some_and(|spec| spec.container.shares_with_others());
     task.version != service.version
+        && !follows_another
         && node.is_some_and(|node| node.status == NodeStatus::Ready)
         && node.is_some_and(|node| node.availability != Availability::Drain)
         && (state.container(&task.container)).is_some_and(|latest| latest.id == task.id)
