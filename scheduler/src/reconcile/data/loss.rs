@@ -187,12 +187,16 @@ pub(crate) fn unassign(draft: &mut Draft<'_>, container: &ContainerId, reason: &
             || service.is_on_each_node()
             || keeps_anonymous_volumes(service, last)
     });
+    // The new status no longer shows that the container has taken over its predecessor's anonymous volumes.
+    let has_taken_over =
+        slot::is_owner(draft.state(), last) && slot::was_prepared(draft.state(), last);
     let status = TaskStatus::new(TaskState::New, draft.now, reason);
     slot::relocate(
         draft,
         Task {
             node: last.node.clone().filter(|_| is_fixed),
             status: last.status.followed_by(status),
+            replaces: last.replaces.clone().filter(|_| !has_taken_over),
             ..Task::clone(last)
         },
     );

@@ -941,6 +941,29 @@ fn removing_a_node_names_its_data_and_its_containers_wait_until_it_is_discarded(
 
 /// Found by the simulation.
 #[test]
+fn a_container_that_waits_for_a_lost_volume_passes_on_its_anonymous_volumes() {
+    let mut fleet = with_db("volume data anonymous");
+    up(&mut fleet, "db v2 volume data", "");
+    let holder = db(&fleet).container.clone();
+    for present in [
+        vec![fleet.state.volumes["shop_data"].spec.clone()],
+        Vec::new(),
+    ] {
+        let report = Report {
+            volumes: Some(present),
+            ..Report::default()
+        };
+        fleet.report("n1", &report);
+        fleet.settle();
+    }
+    assert_eq!(fleet.serving("db"), "");
+    up(&mut fleet, "db v3", "");
+    assert_eq!(fleet.serving("db"), "1:v3");
+    assert_eq!(db(&fleet).replaces, Some(holder));
+}
+
+/// Found by the simulation.
+#[test]
 fn another_container_name_does_not_discard_lost_anonymous_volumes() {
     let mut fleet = with_db("anonymous");
     remove_node(&mut fleet, "n1", Force::Yes).unwrap();
