@@ -28,7 +28,7 @@ use wharfie_model::copies::CopyKind;
 use wharfie_model::data::Data;
 use wharfie_model::id::{NodeId, ServiceId};
 use wharfie_model::node::{Availability, Node, NodeStatus};
-use wharfie_model::service::{Service, ServiceSpec};
+use wharfie_model::service::{Service, ServiceMode, ServiceSpec};
 use wharfie_model::task::{DesiredState, Task, TaskState, TaskStatus, WaitsFor};
 use wharfie_model::time::Timestamp;
 
@@ -346,7 +346,7 @@ impl Placer {
         } else if !is_new {
             generic_resources::taken(state, task)
                 .map(|resource| IneligibleReason::ResourceTaken { resource })
-                .or_else(|| missing_volume(state, data, node))
+                .or_else(|| missing_volume(state, spec, data, node))
         } else if self.suspects.contains(node) {
             Some(IneligibleReason::Unresponsive)
         } else {
@@ -361,14 +361,22 @@ impl Placer {
     }
 }
 
-/// Refuses a node that one of the named volumes has left. It may still have an outdated copy.
-fn missing_volume(state: &State, data: &[Requirement], node: &NodeId) -> Option<IneligibleReason> {
+/// Refuses a node that one of the named volumes has left. It may still have an outdated copy. Only a standalone
+/// container may keep using the copy that a global service has there.
+fn missing_volume(
+    state: &State,
+    spec: &ServiceSpec,
+    data: &[Requirement],
+    node: &NodeId,
+) -> Option<IneligibleReason> {
+    let is_standalone = matches!(spec.mode, ServiceMode::Standalone { .. });
     let has_left = |needed: &&Requirement| {
         let Data::Volume { name } = &needed.data else {
             return false;
         };
         let volume = state.volumes.get(name);
-        !needed.nodes.contains(node) && volume.is_some_and(|it| !it.copies.is_own_on(node))
+        !needed.nodes.contains(node)
+            && volume.is_some_and(|it| !(is_standalone && it.copies.is_own_on(node)))
     };
     let data = data.iter().find(has_left)?.data.clone();
     Some(IneligibleReason::MissingData { data })

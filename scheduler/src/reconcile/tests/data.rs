@@ -962,6 +962,26 @@ fn a_container_that_waits_for_a_lost_volume_passes_on_its_anonymous_volumes() {
     assert_eq!(db(&fleet).replaces, Some(holder));
 }
 
+/// Found by the simulation, where a discarded volume began anew on another node.
+#[test]
+fn a_replica_does_not_restart_on_the_copy_of_a_global_service() {
+    let mut fleet = with_db("volume data");
+    let (stack, services) = ("shop".to_owned(), Vec::new());
+    let stop = Command::StopServices {
+        stack: stack.clone(),
+        services: services.clone(),
+        grace_seconds: None,
+    };
+    run(&mut fleet, stop).unwrap();
+    let mut volume = fleet.state.volumes["shop_data"].clone();
+    Arc::make_mut(&mut volume).copies.adopt(&NodeId::new("n2"));
+    assert!(volume.copies.is_own_on(&NodeId::new("n1")));
+    fleet.change(|_| vec![Change::SetVolume(volume)]);
+    run(&mut fleet, Command::StartServices { stack, services }).unwrap();
+    assert_eq!(fleet.serving("db"), "");
+    shows(&fleet, "missing the data of volume `shop_data`");
+}
+
 /// Found by the simulation.
 #[test]
 fn another_container_name_does_not_discard_lost_anonymous_volumes() {
