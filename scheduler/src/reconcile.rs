@@ -238,8 +238,7 @@ fn count_offline_restart(draft: &mut Draft<'_>, node: &NodeId, restart: &Offline
     slot::amend(draft, task);
 }
 
-/// Forgets a copy of a volume that its node has deleted. A volume that a user removed is dropped
-/// with its last copy; if it was redeployed in the meantime, it starts empty.
+/// Forgets a copy of a volume that its node has deleted.
 fn forget_volume(draft: &mut Draft<'_>, node: &NodeId, name: &str) {
     let state = draft.state();
     let Some(volume) = state.volumes.get(name) else {
@@ -259,17 +258,7 @@ fn forget_volume(draft: &mut Draft<'_>, node: &NodeId, name: &str) {
         draft.push(Change::SetVolume(Arc::new(volume)));
         return;
     }
-    let wanted = state.services.values().any(|service| {
-        service.removal.is_none()
-            && own_volumes::is_used_by(state, service, name)
-            && slot::has_containers(state, service)
-    });
-    if !wanted {
-        draft.push(Change::RemoveVolume(name.to_owned()));
-        return;
-    }
-    volume.removing = false;
-    draft.push(Change::SetVolume(Arc::new(volume)));
+    reap::finish_removal(draft, volume);
 }
 
 #[cfg(test)]

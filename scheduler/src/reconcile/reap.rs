@@ -11,6 +11,7 @@ use wharfie_model::network::Network;
 use wharfie_model::service::{Service, ServiceMode};
 use wharfie_model::stack::{StackRecord, StackRemoval};
 use wharfie_model::task::{Fault, StopRequest, Task};
+use wharfie_model::volume::Volume;
 
 use super::allocate::lease;
 use super::data::host_paths;
@@ -250,23 +251,33 @@ fn used_networks(state: &State) -> BTreeSet<NetworkId> {
         .collect()
 }
 
-/// Removes volumes that were never placed on a node: there is no data to delete. The former copies of a removed volume are
+/// Removes volumes that were never placed on a node, or whose nodes were removed: there is no data to delete. The former copies of a removed volume are
 /// deleted too: the next volume with its name would find them.
 fn volumes(draft: &mut Draft<'_>) {
     let rows = draft.state().volumes.values();
     for volume in Vec::from_iter(rows.filter(|volume| volume.removing).cloned()) {
         super::data::records::change_volume(draft, &volume, Copies::delete_former);
     }
-    let free: Vec<String> = draft
-        .state()
-        .volumes
-        .values()
-        .filter(|volume| volume.removing && volume.copies.managed().next().is_none())
-        .map(|volume| volume.spec.name.clone())
-        .collect();
-    for name in free {
-        draft.push(Change::RemoveVolume(name));
+    let rows = draft.state().volumes.values();
+    let free = rows.filter(|volume| volume.removing && volume.copies.managed().next().is_none());
+    for volume in Vec::from_iter(free.cloned()) {
+        finish_removal(draft, Arc::unwrap_or_clone(volume));
     }
+}
+
+/// Drops a removed volume that no node has anymore. If it was deployed again in the meantime, it starts empty.
+pub(super) fn finish_removal(draft: &mut Draft<'_>, mut volume: Volume) {
+    let state = draft.state();
+    let is_wanted = state.services.values().any(|service| {
+        service.removal.is_none()
+            && own_volumes::is_used_by(state, service, &volume.spec.name)
+            && slot::has_containers(state, service)
+    });
+    if !is_wanted {
+        return draft.push(Change::RemoveVolume(volume.spec.name));
+    }
+    volume.removing = false;
+    draft.push(Change::SetVolume(Arc::new(volume)));
 }
 
 /// Drops the rows of anonymous volumes that no container mounts by name any more. Their nodes keep them for their owners.

@@ -984,6 +984,24 @@ fn a_replica_does_not_restart_on_the_copy_of_a_global_service() {
 
 /// Found by the simulation.
 #[test]
+fn a_volume_that_is_deployed_again_outlives_the_node_that_was_to_delete_it() {
+    let mut fleet = with_db("volume data");
+    let down = Command::RemoveStack {
+        stack: "shop".into(),
+        services: Vec::new(),
+        volumes: Volumes::Delete,
+        grace_seconds: None,
+    };
+    run(&mut fleet, down).unwrap();
+    assert!(fleet.state.volumes["shop_data"].removing);
+    fleet.down("n1");
+    up(&mut fleet, "db v1 x2 volume data", "");
+    remove_node(&mut fleet, "n1", Force::Yes).unwrap();
+    assert_eq!(fleet.shown(), "n2: db.1 db.2 | n3:");
+}
+
+/// Found by the simulation.
+#[test]
 fn another_container_name_does_not_discard_lost_anonymous_volumes() {
     let mut fleet = with_db("anonymous");
     remove_node(&mut fleet, "n1", Force::Yes).unwrap();
