@@ -979,7 +979,7 @@ fn a_replica_does_not_restart_on_the_copy_of_a_global_service() {
     fleet.change(|_| vec![Change::SetVolume(volume)]);
     run(&mut fleet, Command::StartServices { stack, services }).unwrap();
     assert_eq!(fleet.serving("db"), "");
-    shows(&fleet, "missing the data of volume `shop_data`");
+    shows(&fleet, "does not have the data of volume `shop_data`");
 }
 
 /// Found by the simulation.
