@@ -401,12 +401,8 @@ fn advance(
     let stops = match order::of_slot(state, service, slot) {
         _ if slot.is_held(mode) => false,
         UpdateOrder::StartFirst => {
-            // The owner's node may be writing to anonymous volumes that it has not reported yet.
-            let may_split_data = new.status.anonymous_volumes
-                && new.node != owner.node
-                && slot::is_unreported(state, owner);
             // The owner serves until then, so that there is time to start in order.
-            if is_prepared && is_open() && !may_split_data {
+            if is_prepared && is_open() {
                 slot::start(draft, new);
             }
             return;

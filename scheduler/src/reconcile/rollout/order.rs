@@ -8,7 +8,10 @@
 //! Without `update_config`, the new container is always prepared first. Its node knows by then whether it takes over volumes,
 //! and the scheduler whether there is room for both.
 
+use std::sync::Arc;
+
 use wharfie_model::service::{Service, ServiceSpec, UpdateOrder};
+use wharfie_model::task::{Task, TaskState};
 use wharfie_model::update_order::StopFirstReason;
 
 use super::slots::{Slot, failure};
@@ -29,6 +32,7 @@ pub(super) fn of_slot(state: &State, service: &Service, slot: &Slot) -> UpdateOr
     match reason(state, service, slot) {
         Some(_) => UpdateOrder::StopFirst,
         None if !is_worth_keeping(state, service, slot) => UpdateOrder::StopFirst,
+        None if may_split_data(state, slot) => UpdateOrder::StopFirst,
         None if service.has_automatic_update() && changes_node(slot) => UpdateOrder::StartFirst,
         None => of_service(service),
     }
@@ -84,6 +88,18 @@ fn is_worth_keeping(state: &State, service: &Service, slot: &Slot) -> bool {
             || slot::is_serving(owner)
             || !slot::is_unreported(state, owner) && failure(state, owner).is_none()
     })
+}
+
+/// Returns whether both containers might write to anonymous volumes of their own, of which only one set can stay. It is not
+/// known whether the owner has any until its node has prepared it.
+fn may_split_data(state: &State, slot: &Slot) -> bool {
+    let is_unknown = |owner: &Arc<Task>| {
+        owner.status.state < TaskState::Ready && !slot::has_container_run(state, owner)
+    };
+    slot.new
+        .as_ref()
+        .is_some_and(|new| new.status.anonymous_volumes)
+        && slot.owner.as_ref().is_some_and(is_unknown)
 }
 
 /// Returns whether the slot keeps its version, and moves to another node.

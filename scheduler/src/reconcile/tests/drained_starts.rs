@@ -40,6 +40,21 @@ fn a_successor_with_anonymous_volumes_waits_for_the_report() {
 }
 
 #[test]
+fn the_same_holds_for_an_update_on_the_same_node() {
+    let mut fleet = Fleet::new("n1");
+    for image in ["v1", "v2"] {
+        fleet.fates.insert(image.into(), Fate::Pulls);
+    }
+    fleet.up("db v1");
+    let owner = fleet.task("v1");
+    fleet.up("db v2");
+    let successor = fleet.task("v2");
+    observe(&mut fleet, &successor, TaskState::Ready, true);
+    let old = fleet.state.container(&owner.container);
+    assert!(old.is_none_or(|old| old.desired != DesiredState::Running));
+}
+
+#[test]
 fn a_job_that_finishes_does_not_run_again_on_another_node() {
     let (mut fleet, owner, successor) = drained("report v1 job 1/1");
     observe(&mut fleet, &owner, TaskState::Complete, false);
