@@ -96,7 +96,9 @@ fn is_unwanted(state: &State, service: &Service, slot: &Slot, new: &Task, cause:
             || slot.holds.contains(&Hold::Removed));
     let is_outdated = match cause {
         Cause::Update | Cause::Create => {
-            new.version != service.version && !serves_alone(state, service, slot)
+            new.version != service.version
+                && (!serves_alone(state, service, slot)
+                    || owner.is_some_and(|owner| cannot_overlap(service, owner, new)))
         }
         // Nothing is left to move, and the successor would repeat the work.
         Cause::Move => {
@@ -108,6 +110,17 @@ fn is_unwanted(state: &State, service: &Service, slot: &Slot, new: &Task, cause:
         || is_outdated
         || owner.is_some_and(|owner| lacks_data(state, service, owner, new))
         || displaced.ineligible_reason(new).is_some()
+}
+
+/// Returns whether the owner is to run again beside a successor that needs the same resource. Only a completed migration
+/// stays the owner while such a successor runs.
+fn cannot_overlap(service: &Service, owner: &Task, new: &Task) -> bool {
+    let is_exclusive = |task: &Task| {
+        let spec = service.versions.get(&task.version);
+        spec.is_some_and(|spec| spec.shared_resource().is_some())
+    };
+    let is_due = owner.desired == DesiredState::Running && !owner.status.state.is_terminal();
+    is_due && is_exclusive(owner) && is_exclusive(new)
 }
 
 /// Returns whether the slot serves only through its successor.
