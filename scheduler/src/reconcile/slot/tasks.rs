@@ -101,9 +101,15 @@ pub(crate) fn rerun(
             start_after,
         ),
     };
+    // The same command may just have given its addresses to the slot's other container.
+    let current = state.tasks.get(&before.id);
+    let attachments = current
+        .map_or(&before.attachments, |run| &run.attachments)
+        .clone();
     let task = Task {
         id: draft.task_id(),
         desired,
+        attachments,
         stop: None,
         status: (before.status).followed_by(TaskStatus::new(TaskState::New, draft.now, reason)),
         waits_for,
