@@ -310,7 +310,7 @@ impl Ledger {
             old.slot == task.slot
                 && self.ranks.get(&old.container) < self.ranks.get(&task.container)
                 && old.desired != DesiredState::Remove
-                && slot::has_run(old)
+                && (slot::has_run(old) || old.status.was_prepared())
         })
     }
 }
