@@ -392,7 +392,7 @@ fn a_drain_does_not_repeat_a_completed_global_job() {
 }
 
 #[test]
-fn a_drain_moves_only_the_unfinished_containers_of_a_job() {
+fn a_drain_repeats_no_container_of_a_job_that_finishes_in_time() {
     let mut fleet = Fleet::new("n1\nn2");
     fleet.node("n2", |node| node.availability = Availability::Pause);
     let stack = crate::control_plane::tests::world::stack("shop", "job v1 job 2/1");
@@ -405,7 +405,7 @@ fn a_drain_moves_only_the_unfinished_containers_of_a_job() {
     fleet.drain("n1");
     fleet.settle();
     fleet.run(60);
-    assert_eq!(fleet.shown(), "n1: job.1+ | n2: job.2+");
+    assert_eq!(fleet.shown(), "n1: job.1+ job.2+ | n2:");
 }
 
 #[test]

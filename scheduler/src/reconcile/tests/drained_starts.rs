@@ -30,12 +30,18 @@ fn observe(fleet: &mut Fleet, task: &Task, state: TaskState, anonymous_volumes: 
     fleet.settle();
 }
 
+fn is_to_run(fleet: &Fleet, task: &Task) -> bool {
+    let latest = fleet.state.container(&task.container);
+    latest.is_some_and(|run| run.desired == DesiredState::Running)
+}
+
 #[test]
-fn a_successor_with_anonymous_volumes_waits_for_the_report() {
-    for (has_volumes, desired) in [(true, DesiredState::Ready), (false, DesiredState::Running)] {
-        let (mut fleet, _, successor) = drained("db v1");
+fn a_successor_with_anonymous_volumes_does_not_run_beside_the_owner() {
+    for has_volumes in [true, false] {
+        let (mut fleet, owner, successor) = drained("db v1");
         observe(&mut fleet, &successor, TaskState::Ready, has_volumes);
-        assert_eq!(fleet.state.tasks[&successor.id].desired, desired);
+        assert!(is_to_run(&fleet, &successor));
+        assert_eq!(is_to_run(&fleet, &owner), !has_volumes);
     }
 }
 
@@ -50,8 +56,7 @@ fn the_same_holds_for_an_update_on_the_same_node() {
     fleet.up("db v2");
     let successor = fleet.task("v2");
     observe(&mut fleet, &successor, TaskState::Ready, true);
-    let old = fleet.state.container(&owner.container);
-    assert!(old.is_none_or(|old| old.desired != DesiredState::Running));
+    assert!(is_to_run(&fleet, &successor) && !is_to_run(&fleet, &owner));
 }
 
 #[test]
@@ -62,4 +67,15 @@ fn a_job_that_finishes_does_not_run_again_on_another_node() {
     fleet.run(60);
     assert_eq!(fleet.state.container(&successor.container), None);
     assert!(slot::is_owner(&fleet.state, &owner));
+}
+
+#[test]
+fn a_job_that_has_not_finished_runs_on_another_node() {
+    let (mut fleet, owner, successor) = drained("report v1 job 1/1");
+    observe(&mut fleet, &successor, TaskState::Ready, false);
+    assert_ne!(successor.node, owner.node);
+    assert_eq!(
+        fleet.state.tasks[&successor.id].status.state,
+        TaskState::Complete
+    );
 }
