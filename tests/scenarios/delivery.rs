@@ -502,7 +502,7 @@ fn an_update_that_is_still_pulling_does_not_undo_a_later_command() {
         scope.spawn(|| {
             host.compose("app", FILE, "up -d")
                 .fails_with(1)
-                .says("service web has changed")
+                .says("a later command has changed service web")
         });
         eventually("the layer is on its way", || {
             (cluster.host(1).disk_usage("data/images/tmp") > MEGABYTE)
