@@ -200,7 +200,8 @@ fn a_drain_outlives_its_client_unless_that_is_interrupted() {
             note.contains("waiting for app-db-1 to be available"),
             "{note}"
         );
-        host.shell(&format!("kill -{signal} {}", client.id()))
+        // The process itself is `timeout`, which would pass SIGINT on twice, and SIGKILL not at all.
+        host.shell(&format!("pkill -{signal} -P {}", client.id()))
             .succeeds();
         assert!(!client.wait().unwrap().success());
         assert_eq!(availability().contains("Pause"), is_paused, "{signal}");

@@ -4,8 +4,6 @@
 use std::fs;
 use std::process::{Child, Stdio};
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
 use serde_json::{Value, json};
 
 use crate::support::{Host, eventually, image};
@@ -259,10 +257,14 @@ fn an_up_that_waits_for_a_registry_undoes_no_later_command() {
     registry.push(&host, "app", "1", "first");
     let file =
         "services: {web: {image: '127.0.0.1:5000/app:1', init: true, command: sleep 1000000}}";
-    let pid = Pid::from_raw(i32::try_from(registry.process.id()).unwrap());
+    // The process itself is `timeout`.
+    let signal = |name: &str| {
+        host.shell(&format!("pkill -{name} -P {}", registry.process.id()))
+            .succeeds();
+    };
     for later in ["stop -t0", "down -t0"] {
         host.compose("shop", file, "up -d").succeeds();
-        kill(pid, Signal::SIGSTOP).unwrap();
+        signal("STOP");
         let slow = std::thread::scope(|scope| {
             let slow = scope.spawn(|| host.compose("shop", file, "up -d --pull always"));
             eventually("the request waits in the registry's queue", || {
@@ -278,7 +280,7 @@ fn an_up_that_waits_for_a_registry_undoes_no_later_command() {
                 (queued || unread).then_some(()).ok_or(listeners)
             });
             host.wharfie(&format!("-p shop {later}")).succeeds();
-            kill(pid, Signal::SIGCONT).unwrap();
+            signal("CONT");
             slow.join().unwrap()
         });
         slow.fails_with(1)
