@@ -251,8 +251,8 @@ fn used_networks(state: &State) -> BTreeSet<NetworkId> {
         .collect()
 }
 
-/// Removes volumes that were never placed on a node, or whose nodes were removed: there is no data to delete. The former copies of a removed volume are
-/// deleted too: the next volume with its name would find them.
+/// Removes volumes that were never placed on a node, or whose nodes were removed: there is no data to delete. The former
+/// copies of a removed volume are deleted too: the next volume with its name would find them.
 fn volumes(draft: &mut Draft<'_>) {
     let rows = draft.state().volumes.values();
     for volume in Vec::from_iter(rows.filter(|volume| volume.removing).cloned()) {

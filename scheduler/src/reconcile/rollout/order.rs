@@ -3,6 +3,7 @@
 //! ```text
 //! set in the file, or nothing is shared ──► start-first
 //! a resource that both would need ────────► stop-first
+//! anonymous volumes, owner not prepared ──► stop-first
 //! ```
 //!
 //! Without `update_config`, the new container is always prepared first. Its node knows by then whether it takes over volumes,

@@ -1,4 +1,4 @@
-//! Drains a node whose container has been assigned to it, and has not been reported yet. It may be running.
+//! Drains and updates a container that its node has not reported yet. It may be running.
 
 use std::sync::Arc;
 
