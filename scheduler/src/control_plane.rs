@@ -43,6 +43,7 @@ mod fencing;
 mod former_content;
 mod liveness;
 mod operation;
+pub(crate) mod outcomes;
 mod plugins;
 mod rebalance;
 mod resource;
@@ -571,6 +572,7 @@ impl ControlPlane {
         }
         self.commands.extend(waiting);
         self.wake_at = reconcile(&mut draft);
+        outcomes::store(&mut draft);
         let (changes, mut outcome) = draft.into_parts();
         let (answers, unchanged) = if changes.is_empty() {
             (Vec::new(), answers)

@@ -499,6 +499,11 @@ impl State {
                 let key = Deployment::key(&row.stack, row.number);
                 set(&mut self.deployments, key, row);
             }
+            Change::SetDeploymentOutcome(key, outcome) => {
+                if let Some(row) = self.deployments.get_mut(key) {
+                    Arc::make_mut(row).outcome = outcome.clone();
+                }
+            }
             Change::RemoveDeployment(key) => drop(self.deployments.remove(key)),
             Change::SetAlerts(row) => self.alerts = row.clone(),
             Change::SetCertificate(row) => set(&mut self.certificates, row.host.clone(), row),

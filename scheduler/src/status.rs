@@ -11,12 +11,14 @@ mod unreachable;
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use wharfie_model::deployment::DeploymentOutcome;
 use wharfie_model::id::{ContainerId, TaskId};
 use wharfie_model::reason::ReasonCode;
 use wharfie_model::schedule::JobState;
 use wharfie_model::task::{DesiredState, Fault, Health, TaskState};
 use wharfie_model::time::Timestamp;
 
+pub(crate) use build::failure;
 pub use build::{all, of};
 pub use canary::AnalysisStatus;
 pub use rollout::RolloutStatus;
@@ -37,6 +39,9 @@ pub struct StackStatus {
     /// The volumes that have a snapshot from right before the last deployment.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub snapshots: Vec<String>,
+    /// The history, oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub deployments: Vec<DeploymentStatus>,
     /// Pulls in progress on the responding node and, in a stream, also on the nodes with the
     /// stack's containers.
     pub pulls: Vec<PullStatus>,
@@ -51,6 +56,18 @@ pub struct StackStatus {
     /// The removals that wait for a node that is down: the node's name, by container ID or volume name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub blocked_removals: BTreeMap<String, String>,
+}
+
+/// A deployment, for the command that waits for it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct DeploymentStatus {
+    pub number: u64,
+    /// The first revision of the state that contains it.
+    pub revision: u64,
+    /// The services that it has added, changed, scaled or removed.
+    pub services: Vec<String>,
+    pub outcome: DeploymentOutcome,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

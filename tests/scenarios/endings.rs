@@ -565,17 +565,22 @@ fn a_database_that_is_still_stopping_starts_again_when_it_has_stopped() {
 #[test]
 fn a_scale_or_a_removal_that_another_command_undoes_fails() {
     let db = SlowDatabase::up();
-    for (first, second) in [
-        ("scale db=0", "scale db=1"),
-        ("up -d --scale db=0", "up -d"),
-        ("rm -sf", "up -d"),
+    let changed = "another command has changed service db, in deployment";
+    for (first, second, error) in [
+        ("scale db=0", "scale db=1", changed),
+        ("up -d --scale db=0", "up -d", changed),
+        (
+            "rm -sf",
+            "up -d",
+            "another command has started service db again",
+        ),
     ] {
         let down = db.begin(first);
         db.wait_until("stopping");
         let up = db.begin(second);
         db.wait_until_wanted();
         db.let_stop();
-        check_end(down, 1, "another command has started service db again");
+        check_end(down, 1, error);
         check_end(up, 0, "");
         db.wait_until("ready");
     }

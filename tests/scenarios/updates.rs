@@ -644,7 +644,7 @@ fn an_update_that_is_rolled_back_or_stopped_halfway_is_not_a_success() {
             update.join().unwrap().fails_with(1)
         })
     };
-    update_interrupted_by("-p app rollback").says("another command has replaced or rolled back");
+    update_interrupted_by("-p app rollback").says("another command has changed service web");
     update_interrupted_by("-p app stop -t0")
         .says("it was stopped before its update had completed")
         .says("wharfie rollback web");

@@ -7,7 +7,6 @@ use wharfie_model::deployment::{Deployment, DeploymentOutcome};
 use wharfie_model::rollout::{RolloutPhase, RolloutReason};
 
 use super::alert;
-use crate::control_plane::history;
 use crate::operations;
 use crate::state::State;
 
@@ -20,7 +19,7 @@ pub(super) fn failed(state: &State) -> Vec<Alert> {
     (stacks.into_iter())
         .filter(|(stack, _)| state.has_stack_services(stack))
         .flat_map(|(stack, deployments)| {
-            let update = last_failure(state, &deployments).or_else(|| still_paused(state, stack));
+            let update = last_failure(&deployments).or_else(|| still_paused(state, stack));
             update.into_iter().chain(stalled(state, stack))
         })
         .collect()
@@ -34,17 +33,17 @@ fn stalled(state: &State, stack: &str) -> Option<Alert> {
 }
 
 /// Returns the failure of the last deployment that has a result. One in progress resolves nothing.
-fn last_failure(state: &State, deployments: &[&Deployment]) -> Option<Alert> {
+fn last_failure(deployments: &[&Deployment]) -> Option<Alert> {
     for deployment in deployments.iter().rev() {
-        match history::outcome(state, deployment) {
+        match &deployment.outcome {
             DeploymentOutcome::Completed => return None,
             DeploymentOutcome::InProgress
-            | DeploymentOutcome::Superseded
+            | DeploymentOutcome::Superseded(_)
             | DeploymentOutcome::Canceled(_) => {}
             DeploymentOutcome::Failed(reason) => {
                 return Some(Alert {
                     occurred_at: Some(deployment.at),
-                    ..failure(&deployment.stack, &reason)
+                    ..failure(&deployment.stack, reason)
                 });
             }
         }

@@ -91,7 +91,7 @@ pub fn kept(state: &State, stack: &str, volume: &str) -> BTreeSet<Timestamp> {
     let all = Vec::from_iter(history::deployments(state, stack));
     let of = |it: &&Arc<Deployment>| Some(it.snapshots.get(volume)?.at);
     let unproven = all
-        .rsplit(|it| history::outcome(state, it) == DeploymentOutcome::Completed)
+        .rsplit(|it| it.outcome == DeploymentOutcome::Completed)
         .next();
     let last_good = unproven.into_iter().flatten().find_map(of);
     all.iter()

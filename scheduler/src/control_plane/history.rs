@@ -11,17 +11,15 @@ use std::sync::Arc;
 use wharfie_model::backup::LocalSnapshot;
 use wharfie_model::deployment::{Deployment, DeploymentCause, DeploymentOutcome};
 use wharfie_model::image::ImagePin;
-use wharfie_model::rollout::RolloutPhase;
 use wharfie_model::service::{Service, ServiceMode, ServiceSpec};
 use wharfie_model::stack::Stack;
-use wharfie_model::task::{Task, TaskState};
+use wharfie_model::task::TaskState;
 use wharfie_model::time::Timestamp;
 
 use super::command::{Dependencies, DeployOptions, Orphans, Reply};
 use super::error::CommandError;
 use super::{deploy, former_content, services};
 use crate::backups::before_update;
-use crate::reconcile::gate::{self, Gate, wave};
 use crate::reconcile::rollout::exited;
 use crate::reconcile::slot;
 use crate::state::{Change, Draft, State};
@@ -36,81 +34,9 @@ pub fn deployments<'a>(
     state: &'a State,
     stack: &'a str,
 ) -> impl Iterator<Item = &'a Arc<Deployment>> {
-    state
-        .deployments
-        .values()
-        .filter(move |deployment| deployment.stack == stack)
-}
-
-/// Returns the outcome of a deployment so far.
-pub fn outcome(state: &State, deployment: &Deployment) -> DeploymentOutcome {
-    if let Some(outcome) = &deployment.outcome {
-        return outcome.clone();
-    }
-    let mut services: Vec<_> = (deployment.changed.iter())
-        .chain(&deployment.unfinished)
-        .filter_map(|name| state.service_named(&deployment.stack, name))
-        .collect();
-    // Sort the root cause before the services that it holds back.
-    services.sort_by_key(|service| wave::failure(state, service).is_some());
-    let mut outcome = DeploymentOutcome::Completed;
-    for service in services {
-        let rollout = &service.rollout;
-        match rollout.phase {
-            // A step's rollout completes at once, and its service may have no container that waits for it.
-            RolloutPhase::Completed
-                if deployment.cause == DeploymentCause::Up
-                    && service.spec.pre_start_of.is_some()
-                    && let Some(task) = slot::last_tasks(state, service)
-                        .find(|task| task.status.state == TaskState::Failed) =>
-            {
-                let reason = format!("{}: {}", service.spec.name, task.status.reason);
-                return DeploymentOutcome::Failed(reason);
-            }
-            RolloutPhase::Completed => {}
-            // The rollback is what the user asked for.
-            RolloutPhase::RolledBack if deployment.cause != DeploymentCause::Up => {}
-            RolloutPhase::Paused | RolloutPhase::RollbackPaused | RolloutPhase::RolledBack => {
-                let reason = format!("{}: {}", service.spec.name, rollout.reason);
-                return if rollout.reason.is_request() {
-                    DeploymentOutcome::Canceled(reason)
-                } else {
-                    DeploymentOutcome::Failed(reason)
-                };
-            }
-            // A rollback does not start a stopped service, so there is nothing to wait for.
-            RolloutPhase::Deploying | RolloutPhase::Updating | RolloutPhase::RollingBack
-                if deployment.cause != DeploymentCause::Up
-                    && slot::active(state, service).is_empty() => {}
-            RolloutPhase::Deploying
-            | RolloutPhase::Updating
-            | RolloutPhase::Canary
-            | RolloutPhase::RollingBack => {
-                if let Some(reason) = held_for_good(state, service) {
-                    return DeploymentOutcome::Failed(format!("{}: {reason}", service.spec.name));
-                }
-                outcome = DeploymentOutcome::InProgress;
-            }
-        }
-    }
-    outcome
-}
-
-/// Returns the failed dependency that prevents a new container from starting.
-fn held_for_good(state: &State, service: &Service) -> Option<String> {
-    let is_held = |task: &&Arc<Task>| {
-        task.version != service.version || task.status.state < TaskState::Assigned
-    };
-    let task = slot::last_tasks(state, service).find(is_held)?;
-    let gate = if task.version == service.version {
-        gate::gate_of_task(state, service, task)
-    } else {
-        gate::of_update(state, service)
-    };
-    match gate {
-        Gate::Failed(reason) => Some(reason),
-        Gate::Open | Gate::Waiting(_) => None,
-    }
+    let keys = Deployment::key(stack, 0)..=Deployment::key(stack, u64::MAX);
+    let rows = state.deployments.range(keys);
+    rows.filter(move |deployment| deployment.stack == stack)
 }
 
 /// Returns whether a service, which now has another image, moved off this image because of a
@@ -123,7 +49,7 @@ pub fn has_rejected(state: &State, stack: &str, service: &str, image: &ImagePin)
         let spec = deployment.definition.services.get(service);
         let pin = spec.and_then(|spec| spec.container.pin.as_ref());
         if pin.is_some_and(|pin| pin.is_same(image)) {
-            return was_rolled_back || outcome(state, deployment) != DeploymentOutcome::Completed;
+            return was_rolled_back || deployment.outcome != DeploymentOutcome::Completed;
         }
         was_rolled_back = deployment.cause != DeploymentCause::Up;
     }
@@ -183,22 +109,6 @@ pub(super) fn record(
     if entry.changed.is_empty() && last.is_some_and(|last| last.definition == definition) {
         return;
     }
-    if let Some(last) = last.filter(|last| last.outcome.is_none()) {
-        let mut services = (last.changed.iter().chain(&last.unfinished))
-            .filter_map(|row| before.service_named(name, row));
-        let outcome = match outcome(before, last) {
-            // Its containers are only being monitored a little longer.
-            DeploymentOutcome::InProgress if services.all(|row| is_deployed(before, row)) => {
-                DeploymentOutcome::Completed
-            }
-            DeploymentOutcome::InProgress => DeploymentOutcome::Superseded,
-            outcome => outcome,
-        };
-        draft.push(Change::SetDeployment(Arc::new(Deployment {
-            outcome: Some(outcome),
-            ..(**last).clone()
-        })));
-    }
     before_update::forget_displaced(draft, before, name, &entry.snapshots);
     let adjusted = (before.stack_services(name))
         .filter(|old| old.removal.is_none() && !entry.changed.contains(&old.spec.name))
@@ -208,10 +118,11 @@ pub(super) fn record(
         })
         .map(|old| old.spec.name.clone())
         .collect();
-    draft.push(Change::SetDeployment(Arc::new(Deployment {
+    let deployment = Deployment {
         stack: name.to_owned(),
         number: last.map_or(1, |last| last.number + 1),
         at: draft.now,
+        revision: draft.state().version + 1,
         requested_at: entry.requested_at,
         unfinished: unfinished(before, name, &entry),
         by: entry.by,
@@ -225,9 +136,37 @@ pub(super) fn record(
         promotions: Vec::new(),
         snapshots: entry.snapshots,
         definition,
-        outcome: None,
-    })));
+        outcome: DeploymentOutcome::InProgress,
+    };
+    for earlier in &known {
+        if let Some(outcome) = outcome_if_overtaken(before, earlier, &deployment) {
+            let key = Deployment::key(name, earlier.number);
+            draft.push(Change::SetDeploymentOutcome(key, outcome));
+        }
+    }
+    draft.push(Change::SetDeployment(Arc::new(deployment)));
     remove_oldest(draft, name);
+}
+
+/// Returns the outcome of a deployment in progress if a later one changes a service that it waits for.
+fn outcome_if_overtaken(
+    before: &State,
+    earlier: &Deployment,
+    later: &Deployment,
+) -> Option<DeploymentOutcome> {
+    let is_awaited = |name: &String| earlier.awaited().any(|own| own == name);
+    if earlier.outcome != DeploymentOutcome::InProgress || !later.affected().any(is_awaited) {
+        return None;
+    }
+    let mut services = earlier
+        .awaited()
+        .filter_map(|name| before.service_named(&earlier.stack, name));
+    // Its containers are only being monitored a little longer.
+    Some(if services.all(|service| is_deployed(before, service)) {
+        DeploymentOutcome::Completed
+    } else {
+        DeploymentOutcome::Superseded(later.number)
+    })
 }
 
 /// Removes the oldest records. Scale-only records are counted separately, so that they do not evict
@@ -258,7 +197,7 @@ fn remove_oldest(draft: &mut Draft<'_>, stack: &str) {
 
 /// Returns whether a rollback can use the previous record instead of this one.
 fn only_scales(before: &Deployment, deployment: &Deployment) -> bool {
-    let is_completed = |record: &Deployment| record.outcome == Some(DeploymentOutcome::Completed);
+    let is_completed = |record: &Deployment| record.outcome == DeploymentOutcome::Completed;
     deployment.cause == DeploymentCause::Up
         && deployment.changed.is_empty()
         && (is_completed(before) || !is_completed(deployment))
@@ -361,7 +300,7 @@ pub(super) fn roll_back(
     let known: Vec<&Arc<Deployment>> = deployments(state, stack).collect();
     let found = match to {
         Some(number) => known.iter().find(|deployment| deployment.number == number),
-        None => previous_release(state, &known),
+        None => previous_release(&known),
     };
     let Some(target) = found.map(|found| (**found).clone()) else {
         // The second deployment superseded the first, whose containers may nevertheless be serving.
@@ -449,10 +388,7 @@ fn specs<'a>(state: &'a State, stack: &'a str) -> impl Iterator<Item = &'a Arc<S
 
 /// Returns the last completed deployment before the current release. After a rollback the stack is
 /// back at the rollback's target, so the next rollback continues from there.
-fn previous_release<'a>(
-    state: &State,
-    known: &'a [&'a Arc<Deployment>],
-) -> Option<&'a &'a Arc<Deployment>> {
+fn previous_release<'a>(known: &'a [&'a Arc<Deployment>]) -> Option<&'a &'a Arc<Deployment>> {
     let current = release(known.last()?);
     let is_current = |deployment: &Deployment| release(deployment) == current;
     let (mut earlier, mut withdrawn) = (known, Vec::new());
@@ -477,7 +413,7 @@ fn previous_release<'a>(
         let release = release(deployment);
         release != current
             && (withdrawn.iter()).all(|(name, spec)| release.services.get(name) != Some(spec))
-            && outcome(state, deployment) == DeploymentOutcome::Completed
+            && deployment.outcome == DeploymentOutcome::Completed
     })
 }
 

@@ -100,7 +100,7 @@ pub fn deployed_commit(state: &State, source: &Source) -> Option<String> {
     let status = &source.status;
     let is_complete = history::deployments(state, &source.name).any(|deployment| {
         status.baseline == Some(baseline_of(deployment))
-            && history::outcome(state, deployment) == DeploymentOutcome::Completed
+            && deployment.outcome == DeploymentOutcome::Completed
     });
     let completed = status.unconfirmed.as_ref().filter(|_| is_complete);
     completed.or(status.deployed.as_ref()).cloned()

@@ -12,7 +12,7 @@ use wharfie_model::backup::Repository;
 use wharfie_model::cluster::Cluster;
 use wharfie_model::content::StoredContent;
 use wharfie_model::data::DataRecord;
-use wharfie_model::deployment::Deployment;
+use wharfie_model::deployment::{Deployment, DeploymentOutcome};
 use wharfie_model::http_route::{AcmeAccount, HostCertificate, LocalAuthority};
 use wharfie_model::id::{ContainerId, NetworkId, NodeId, ServiceId, TaskId};
 use wharfie_model::network::Network;
@@ -83,6 +83,8 @@ pub enum Change {
     SetConfig(Arc<StoredContent>),
     RemoveConfig(String),
     SetDeployment(Arc<Deployment>),
+    /// By [`Deployment::key`].
+    SetDeploymentOutcome(String, DeploymentOutcome),
     /// By [`Deployment::key`].
     RemoveDeployment(String),
     SetAlerts(Arc<AlertRecords>),

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::Hash;
 use std::ops::Index;
+use std::ops::RangeInclusive;
 
 use imbl::OrdMap;
 use imbl::ordmap::{self, DiffItem};
@@ -95,6 +96,14 @@ impl<K: Ord, V> SharedMap<K, V> {
 
     pub fn values(&self) -> impl DoubleEndedIterator<Item = &V> + Clone {
         self.iter().map(|(_, value)| value)
+    }
+
+    /// Returns the values whose keys are in a range, in key order.
+    pub fn range(
+        &self,
+        keys: RangeInclusive<K>,
+    ) -> impl DoubleEndedIterator<Item = &V> + use<'_, K, V> {
+        self.read(|| Part::All).range(keys).map(|(_, value)| value)
     }
 
     pub fn last(&self) -> Option<(&K, &V)> {

@@ -22,9 +22,12 @@ use wharfie_model::service::{DependencyCondition, Service, ServiceMode};
 use wharfie_model::task::{DesiredState, Task, TaskState};
 use wharfie_model::volume::Volume;
 
-use super::{ContainerStatus, ResourceStatus, ServicePhase, ServiceStatus, StackStatus};
+use super::{
+    ContainerStatus, DeploymentStatus, ResourceStatus, ServicePhase, ServiceStatus, StackStatus,
+};
 use crate::assignment::joined_containers;
 use crate::backups::failover;
+use crate::control_plane::history;
 use crate::operations;
 use crate::reconcile::fencing;
 use crate::reconcile::gate::{self, Gate, gate_of_task};
@@ -110,6 +113,14 @@ pub fn of(state: &State, stack: &str) -> StackStatus {
             })
             .collect(),
         snapshots: crate::backups::before_update::taken(state, stack),
+        deployments: history::deployments(state, stack)
+            .map(|deployment| DeploymentStatus {
+                number: deployment.number,
+                revision: deployment.revision,
+                services: deployment.affected().cloned().collect(),
+                outcome: deployment.outcome.clone(),
+            })
+            .collect(),
         pulls: Vec::new(),
         removing_networks: Vec::new(),
         operation_errors: Vec::new(),
@@ -388,6 +399,12 @@ impl PhaseAndReason {
             ServicePhase::Removing => 4,
         }
     }
+}
+
+/// Returns the reason why a service is in [`ServicePhase::Failed`].
+pub(crate) fn failure(state: &State, service: &Service) -> Option<String> {
+    let PhaseAndReason { phase, reason } = evaluate(state, service);
+    (phase == ServicePhase::Failed).then_some(reason)
 }
 
 fn evaluate(state: &State, service: &Service) -> PhaseAndReason {

@@ -4,10 +4,10 @@ mod baseline;
 pub(crate) mod blocked_removals;
 mod exits;
 mod migrations;
+mod outcome;
 pub(crate) mod overtaken;
 mod paused;
 mod prerequisites;
-mod versions;
 mod wait;
 
 use std::collections::BTreeSet;
@@ -24,9 +24,9 @@ use crate::progress::{Progress, StatusDiff};
 
 pub(crate) use baseline::{Baseline, CrashLoopScope, has_lost_namespace};
 pub(crate) use migrations::UnretriedMigrations;
+pub(crate) use outcome::AcceptedDeployment;
 pub(crate) use paused::{refuse_paused, refuse_paused_dependencies};
 pub(crate) use prerequisites::Prerequisites;
-pub(crate) use versions::DeployedVersions;
 pub(crate) use wait::Wait;
 
 /// Interval between two redraws of the progress board.

@@ -15,6 +15,8 @@ pub struct Deployment {
     /// 1 for the first deployment of the stack.
     pub number: u64,
     pub at: Timestamp,
+    /// The first revision of the state that contains it.
+    pub revision: u64,
     /// When a manager received the command. Pulls and snapshots come between that and `at`.
     pub requested_at: Timestamp,
     /// `USER@HOST`; empty if it is not known.
@@ -50,9 +52,8 @@ pub struct Deployment {
     pub snapshots: BTreeMap<String, LocalSnapshot>,
     /// All services that the stack had afterwards, with their exact images.
     pub definition: Stack,
-    /// Set by the next deployment; see `scheduler::control_plane::history::outcome`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub outcome: Option<DeploymentOutcome>,
+    /// The leader stores it with the decision that causes it, and nobody else works it out.
+    pub outcome: DeploymentOutcome,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,8 +72,8 @@ pub enum DeploymentCause {
 pub enum DeploymentOutcome {
     Completed,
     InProgress,
-    /// Another deployment started before this one finished.
-    Superseded,
+    /// The deployment with this number changed one of its services before it had finished.
+    Superseded(u64),
     /// A user paused it or rolled it back; holds the service and the reason.
     Canceled(String),
     /// The deployment failed; holds the service and the reason.
@@ -80,8 +81,18 @@ pub enum DeploymentOutcome {
 }
 
 impl Deployment {
+    /// Returns the services that it has changed in any way.
+    pub fn affected(&self) -> impl Iterator<Item = &String> {
+        self.changed.iter().chain(&self.adjusted)
+    }
+
+    /// Returns the services on whose updates its outcome depends.
+    pub fn awaited(&self) -> impl Iterator<Item = &String> {
+        self.changed.iter().chain(&self.unfinished)
+    }
+
     /// Returns the key in the state, which sorts by stack, then by number.
     pub fn key(stack: &str, number: u64) -> String {
-        format!("{stack}/{number:010}")
+        format!("{stack}/{number:020}")
     }
 }

@@ -58,9 +58,7 @@ impl Base {
         let later = history::deployments(before, stack).filter(|record| {
             record.at > self.known_until && record.requested_at > self.requested_at
         });
-        let deployed: BTreeSet<&String> = later
-            .flat_map(|record| record.changed.iter().chain(&record.adjusted))
-            .collect();
+        let deployed: BTreeSet<&String> = later.flat_map(|record| record.affected()).collect();
         let is_undone = |name: &&String| {
             let was_stopped = self.is_stopped.get(*name).copied();
             match (present(before, stack, name), present(after, stack, name)) {

@@ -10,7 +10,7 @@ use super::world::{Fate, World, rollback_of};
 use crate::control_plane::command::{
     Command, DeployOptions, Orphans, RunningContainers, Start, Volumes,
 };
-use crate::control_plane::history::{deployments, has_rejected, outcome};
+use crate::control_plane::history::{deployments, has_rejected};
 use crate::control_plane::{Base, CommandError, Reply};
 use crate::reconcile::rollout::exited;
 
@@ -27,11 +27,7 @@ fn shown(world: &World) -> Vec<String> {
     deployments(state, "shop")
         .map(|deployment| {
             let changed = deployment.changed.join(" ");
-            format!(
-                "{} {changed}: {:?}",
-                deployment.number,
-                outcome(state, deployment)
-            )
+            format!("{} {changed}: {:?}", deployment.number, deployment.outcome)
         })
         .collect()
 }
@@ -191,7 +187,43 @@ fn a_superseded_deployment_is_not_completed() {
     world.up("web v3").unwrap();
     let state = world.plane.state();
     let second = deployments(state, "shop").nth(1).unwrap();
-    assert_eq!(second.outcome, Some(DeploymentOutcome::Superseded));
+    assert_eq!(second.outcome, DeploymentOutcome::Superseded(3));
+}
+
+#[test]
+fn a_deployment_of_another_service_supersedes_nothing() {
+    let mut world = deployed(&["web v1\ndb v1"]);
+    world.fate("bad", Fate::Exit(7));
+    world.up("web bad monitor 1\ndb v1").unwrap();
+    let only_db = DeployOptions {
+        services: vec!["db".into()],
+        ..DeployOptions::default()
+    };
+    world.up_with("web v1\ndb v2", only_db).unwrap();
+    world.finish_update();
+    let shown = shown(&world);
+    assert!(shown[1].starts_with("2 web: Failed(\"web: "), "{shown:?}");
+    assert_eq!(shown[2], "3 db: Completed");
+}
+
+#[test]
+fn a_first_deployment_fails_if_its_container_cannot_start() {
+    let mut world = World::new();
+    world.fate("bad", Fate::NoProgram);
+    world.up("web bad").unwrap();
+    world.finish_update();
+    let status = crate::status::of(world.plane.state(), "shop");
+    let failure = DeploymentOutcome::Failed(format!("web: {}", status.services[0].reason));
+    assert_eq!(status.deployments[0].outcome, failure);
+}
+
+#[test]
+fn a_deployment_knows_the_revision_that_its_command_is_told() {
+    let mut world = deployed(&["web v1"]);
+    let before = world.plane.state().version;
+    world.up("web v2").unwrap();
+    let last = deployments(world.plane.state(), "shop").last().unwrap();
+    assert_eq!(last.revision, before + 1);
 }
 
 #[test]

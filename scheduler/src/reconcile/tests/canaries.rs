@@ -498,5 +498,8 @@ fn an_aborted_canary_is_not_recorded_as_completed() {
     end_baseline(&mut fleet, true);
     rollout(&mut fleet, "abort");
     let aborted = history::deployments(&fleet.state, "shop").nth(1).unwrap();
-    assert_eq!(aborted.outcome, Some(DeploymentOutcome::Superseded));
+    assert_eq!(
+        aborted.outcome,
+        DeploymentOutcome::Superseded(aborted.number + 1)
+    );
 }

@@ -1006,7 +1006,7 @@ fn a_rollback_does_not_repeat_the_migration_before_the_failed_one() {
         fleet.up(&text("bad", "v2"));
         fleet.run(60);
         let last = history::deployments(&fleet.state, "shop").last().unwrap();
-        let outcome = history::outcome(&fleet.state, last);
+        let outcome = &last.outcome;
         assert!(
             matches!(outcome, DeploymentOutcome::Failed(_)),
             "{outcome:?}"

@@ -163,8 +163,8 @@ pub(super) fn deployments(
         by: row.by.clone(),
         cause: row.cause,
         commit: row.commit.clone(),
-        changed: [row.changed.as_slice(), &row.adjusted].concat(),
-        outcome: history::outcome(&state, row),
+        changed: row.affected().cloned().collect(),
+        outcome: row.outcome.clone(),
         restores: row.restores.clone(),
         promotions: row.promotions.clone(),
     };

@@ -119,9 +119,8 @@ impl Args {
             let is_removed = |container: &ContainerStatus| ids.contains(&container.id);
             self.stop && service.job.is_none() && service.containers.iter().any(is_removed)
         });
-        let scales = overtaken::Scales::of(stopped.map(|it| it.name.as_str()).collect());
+        let stopped = Vec::from_iter(stopped.map(|service| service.name.clone()));
         let goal = |stack: &StackStatus| {
-            scales.observe(stack);
             let exists = stack
                 .services
                 .iter()
@@ -142,8 +141,11 @@ impl Args {
             &mut progress,
             goal,
         );
-        let (convergence, status) = deploy::interruptible(converging).await?;
-        scales.check(&convergence, &status)?;
+        let (_, status) = deploy::interruptible(converging).await?;
+        // An empty list would stand for all services.
+        if !stopped.is_empty() {
+            overtaken::check_stopped(&status, &stopped)?;
+        }
         blocked_removals::check_containers(&status, &containers)?;
         Ok(ExitCode::SUCCESS)
     }

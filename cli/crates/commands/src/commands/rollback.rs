@@ -105,7 +105,11 @@ async fn wait_for_versions(
         status_diff = status_diff.only(services);
     }
     let mut progress = context.progress(title);
-    let versions = converge::DeployedVersions::of(services);
+    let accepted = converge::AcceptedDeployment {
+        revision,
+        scope: services,
+    };
+    let wanted = converge::overtaken::WantedServices::default();
     let converging = converge::converge(
         client,
         &before.name,
@@ -113,17 +117,20 @@ async fn wait_for_versions(
         &mut status_diff,
         &mut progress,
         |stack| {
-            versions.observe(stack);
-            if ignores_old_failures {
-                converge::settled(&converge::without_old_failures(before, stack), services)
-            } else {
-                converge::settled(stack, services)
-            }
+            wanted.observe(converge::overtaken::wanted(stack, services));
+            accepted.unless_superseded(stack, || {
+                if ignores_old_failures {
+                    converge::settled(&converge::without_old_failures(before, stack), services)
+                } else {
+                    converge::settled(stack, services)
+                }
+            })
         },
     );
     let (convergence, status) = deploy::interruptible(converging).await?;
     deploy::print_new_warnings(before, &status);
-    versions.check(&convergence, &status)?;
+    accepted.check_not_superseded(&status)?;
+    converge::overtaken::check_not_removed(&wanted.into_names(), &status)?;
     deploy::finish(client, &convergence, &status).await
 }
 

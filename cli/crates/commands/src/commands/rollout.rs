@@ -174,7 +174,7 @@ fn history_table(rows: &[DeploymentSummary], now: Timestamp) -> String {
             match &row.outcome {
                 DeploymentOutcome::Completed => "completed".to_owned(),
                 DeploymentOutcome::InProgress => "in progress".to_owned(),
-                DeploymentOutcome::Superseded => "superseded".to_owned(),
+                DeploymentOutcome::Superseded(by) => format!("superseded by deployment {by}"),
                 DeploymentOutcome::Canceled(reason) | DeploymentOutcome::Failed(reason) => {
                     format!("failed: {reason}")
                 }

@@ -252,16 +252,6 @@ impl Deployment {
         wanted.retain(|name| self.scope.contains(name) && !self.to_complete.contains(name));
         wanted
     }
-
-    /// Returns the services in `scope` whose container count is set by the deployment.
-    fn replicated_services(&self) -> BTreeSet<&str> {
-        let services = (self.scope.iter()).filter_map(|name| self.stack.services.get(name));
-        services
-            .filter(|service| matches!(service.mode, ServiceMode::Replicated { .. }))
-            .filter(|service| service.schedule.is_none())
-            .map(|service| service.name.as_str())
-            .collect()
-    }
 }
 
 impl Args {
@@ -605,8 +595,10 @@ impl Args {
             .map(|container| &container.task)
             .collect();
         let wanted = converge::overtaken::WantedServices::default();
-        let versions = converge::DeployedVersions::of(&deployment.scope);
-        let scales = converge::overtaken::Scales::of(deployment.replicated_services());
+        let accepted = converge::AcceptedDeployment {
+            revision: deployment.revision,
+            scope: &deployment.scope,
+        };
         let migrations = converge::UnretriedMigrations {
             names: self.unretried_migrations(deployment),
             before: &deployment.before,
@@ -614,8 +606,6 @@ impl Args {
             goal,
         };
         let has_reached = |stack: &StackStatus| {
-            versions.observe(stack);
-            scales.observe(stack);
             wanted.observe(deployment.wanted_services(stack));
             let ignored = migrations.ignored(stack);
             let mut scope = deployment.scope.clone();
@@ -648,14 +638,20 @@ impl Args {
             confirms: goal == Goal::Healthy,
             timeout: self.wait_timeout.filter(|_| self.wait),
         };
-        let limited = wait.run(&mut status_diff, &mut progress, has_reached);
+        let limited = wait.run(&mut status_diff, &mut progress, |stack| {
+            accepted.unless_superseded(stack, || has_reached(stack))
+        });
         let (convergence, status): (Convergence, StackStatus) =
             deploy::interruptible(limited).await?;
         deploy::print_new_warnings(&deployment.before, &status);
+        accepted.check_not_superseded(&status)?;
         wanted.check(&convergence, &deployment.wanted_services(&status), "up")?;
-        versions.check(&convergence, &status)?;
-        scales.check(&convergence, &status)?;
         if convergence == Convergence::Reached {
+            converge::overtaken::check_not_removed(&deployment.to_complete, &status)?;
+            // Without `--wait`, the command is done once the containers have started, as in Docker Compose.
+            if goal == Goal::Healthy {
+                accepted.check_not_failed(&status)?;
+            }
             for name in migrations.ignored(&status) {
                 let warning = converge::UnretriedMigrations::warning(&name);
                 output::note(format!("warning: {warning}"));

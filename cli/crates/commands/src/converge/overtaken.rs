@@ -1,9 +1,8 @@
-//! Detects that a later command has superseded this one by starting what this command stops,
-//! stopping what it starts, or choosing a different scale.
+//! Detects that a later command has started what this command stops, or stopped what it starts. Neither is a deployment,
+//! so the history does not [tell](super::outcome).
 
-use std::cell::{OnceCell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Display;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 
 use scheduler::status::{ServicePhase, ServiceStatus, StackStatus};
 
@@ -30,10 +29,19 @@ pub(crate) fn check(
     stack: &StackStatus,
     scope: &[String],
 ) -> Result<(), CliError> {
-    match (convergence, started(stack, scope)) {
-        (Convergence::Failed(_), Some(service)) => Err(started_again(&service.name)),
-        _ => Ok(()),
+    match convergence {
+        Convergence::Failed(_) => check_stopped(stack, scope),
+        Convergence::Pending | Convergence::Reached => Ok(()),
     }
+}
+
+/// Fails if one of the services is to run again.
+pub(crate) fn check_stopped(stack: &StackStatus, scope: &[String]) -> Result<(), CliError> {
+    let Some(ServiceStatus { name, .. }) = started(stack, scope) else {
+        return Ok(());
+    };
+    let error = CliError::new(format!("another command has started service {name} again"));
+    Err(error.hint("Run `wharfie ps` to see what is running."))
 }
 
 fn started<'a>(stack: &'a StackStatus, scope: &[String]) -> Option<&'a ServiceStatus> {
@@ -48,6 +56,24 @@ fn is_wanted(service: &ServiceStatus, scope: &[String]) -> bool {
         && service.phase != ServicePhase::Removing
 }
 
+/// Fails if one of these services is gone.
+pub(crate) fn check_not_removed(
+    services: &BTreeSet<String>,
+    stack: &StackStatus,
+) -> Result<(), CliError> {
+    let exists = |name: &String| {
+        let mut services = stack.services.iter();
+        services.any(|service| service.name == *name && service.phase != ServicePhase::Removing)
+    };
+    match services.iter().find(|name| !exists(name)) {
+        Some(name) => Err(
+            CliError::new(format!("another command has removed service {name}"))
+                .hint("Run `wharfie ps` to see what is running."),
+        ),
+        None => Ok(()),
+    }
+}
+
 /// The services that were supposed to be running at some point during a command.
 #[derive(Default)]
 pub(crate) struct WantedServices(RefCell<BTreeSet<String>>);
@@ -55,6 +81,10 @@ pub(crate) struct WantedServices(RefCell<BTreeSet<String>>);
 impl WantedServices {
     pub(crate) fn observe(&self, wanted: BTreeSet<String>) {
         self.0.borrow_mut().extend(wanted);
+    }
+
+    pub(crate) fn into_names(self) -> BTreeSet<String> {
+        self.0.into_inner()
     }
 
     /// Fails if the goal was reached but one of the services is no longer `wanted`. `verb` is the
@@ -65,7 +95,7 @@ impl WantedServices {
         wanted: &BTreeSet<String>,
         verb: &str,
     ) -> Result<(), CliError> {
-        match self.0.into_inner().difference(wanted).next() {
+        match self.into_names().difference(wanted).next() {
             Some(name) if *convergence == Convergence::Reached => {
                 let error = CliError::new(format!("another command has stopped service {name}"));
                 Err(error.hint(format!("Run `wharfie {verb}` again to start it.")))
@@ -73,58 +103,6 @@ impl WantedServices {
             Some(_) | None => Ok(()),
         }
     }
-}
-
-/// The desired container counts of some services, taken from the first status that reflects the
-/// request.
-pub(crate) struct Scales<'a> {
-    services: BTreeSet<&'a str>,
-    first: OnceCell<BTreeMap<String, u32>>,
-}
-
-impl<'a> Scales<'a> {
-    pub(crate) fn of(services: BTreeSet<&'a str>) -> Self {
-        let first = OnceCell::new();
-        Self { services, first }
-    }
-
-    pub(crate) fn observe(&self, stack: &StackStatus) {
-        self.first.get_or_init(|| {
-            (stack.services.iter())
-                .filter(|service| self.services.contains(service.name.as_str()))
-                .filter(|service| !service.is_autoscaled)
-                .map(|service| (service.name.clone(), service.wanted))
-                .collect()
-        });
-    }
-
-    /// Fails if the goal was reached but one of the counts has since changed.
-    pub(crate) fn check(
-        &self,
-        convergence: &Convergence,
-        stack: &StackStatus,
-    ) -> Result<(), CliError> {
-        let (Convergence::Reached, Some(first)) = (convergence, self.first.get()) else {
-            return Ok(());
-        };
-        for ServiceStatus { name, wanted, .. } in &stack.services {
-            match first.get(name).filter(|first| *first != wanted) {
-                None => {}
-                Some(0) => return Err(started_again(name)),
-                Some(_) => return Err(undone(format!("scaled service {name} to {wanted}"))),
-            }
-        }
-        Ok(())
-    }
-}
-
-fn started_again(service: &str) -> CliError {
-    undone(format!("started service {service} again"))
-}
-
-fn undone(action: impl Display) -> CliError {
-    CliError::new(format!("another command has {action}"))
-        .hint("Run `wharfie ps` to see what is running.")
 }
 
 /// Returns the services in `scope`, or among all services, that should be running and have no

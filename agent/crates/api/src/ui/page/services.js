@@ -147,7 +147,8 @@ async function showDeployments(stack) {
   try {
     const deployments = await get(stackPath(stack, "deployments"));
     const rows = deployments.reverse().map((row, index) => {
-      const outcome = typeof row.outcome === "string" ? row.outcome.replaceAll("_", " ") : `failed: ${row.outcome.failed ?? row.outcome.canceled}`;
+      const outcome = typeof row.outcome === "string" ? row.outcome.replaceAll("_", " ")
+        : row.outcome.superseded ? `superseded by deployment ${row.outcome.superseded}` : `failed: ${row.outcome.failed ?? row.outcome.canceled}`;
       const back = element("button", { type: "button", class: "change", onclick: () => confirmChange({
         title: `Roll back ${stack} to deployment ${row.number}?`, verb: "Roll back", stack, action: "rollback", body: { to: row.number },
       }) }, "Roll back…");

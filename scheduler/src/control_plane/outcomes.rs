@@ -1,0 +1,120 @@
+//! Stores the outcome of each deployment. `up`, the history, alerts, rollbacks and the web UI read it from there.
+//!
+//! ```text
+//! InProgress ─┬─ the updates of its services have finished ─► Completed
+//!      ▲      ├─ one of them has failed, or was paused ─────► Failed │ Canceled
+//!      │      └─ a later deployment changes one of them ────► Superseded (see `history`)
+//!      └── a stack's last deployment is resumed, or its containers recover
+//! ```
+//!
+//! Whether a service has failed is decided by its [status](status::failure), which commands wait for and `ps` shows.
+
+use std::collections::BTreeSet;
+
+use wharfie_model::deployment::{Deployment, DeploymentCause, DeploymentOutcome};
+use wharfie_model::rollout::RolloutPhase;
+use wharfie_model::service::Service;
+
+use super::history;
+use crate::reconcile::gate::wave;
+use crate::reconcile::slot;
+use crate::state::{Change, Draft, State};
+use crate::status;
+
+/// Brings the outcomes up to date with the draft.
+pub(crate) fn store(draft: &mut Draft<'_>) {
+    let state = draft.state();
+    let busy = state
+        .unsettled_services()
+        .chain(state.unfinished_services());
+    let open = state
+        .deployments
+        .values()
+        .filter(|deployment| deployment.outcome != DeploymentOutcome::Completed);
+    // A completed deployment changes only through a service that is busy.
+    let stacks: BTreeSet<&String> = busy
+        .filter_map(|service| service.stack.as_ref())
+        .chain(open.map(|deployment| &deployment.stack))
+        .collect();
+    let changes = Vec::from_iter(stacks.into_iter().flat_map(|stack| updates(state, stack)));
+    changes.into_iter().for_each(|change| draft.push(change));
+    // The stacks that were skipped must need no change.
+    if cfg!(debug_assertions) {
+        for stack in draft.state().stacks.keys() {
+            assert_eq!(updates(draft.state(), stack), [], "in stack {stack}");
+        }
+    }
+}
+
+/// Returns the changes to a stack's outcomes. Only its last deployment can change again after it has ended.
+fn updates(state: &State, stack: &str) -> Vec<Change> {
+    let mut deployments = history::deployments(state, stack).peekable();
+    let mut changes = Vec::new();
+    while let Some(deployment) = deployments.next() {
+        if deployment.outcome == DeploymentOutcome::InProgress || deployments.peek().is_none() {
+            let outcome = of_deployment(state, deployment);
+            if outcome != deployment.outcome {
+                let key = Deployment::key(stack, deployment.number);
+                changes.push(Change::SetDeploymentOutcome(key, outcome));
+            }
+        }
+    }
+    changes
+}
+
+fn of_deployment(state: &State, deployment: &Deployment) -> DeploymentOutcome {
+    let services = deployment
+        .awaited()
+        .filter_map(|name| state.service_named(&deployment.stack, name));
+    let (mut outcome, mut ended) = (DeploymentOutcome::Completed, Vec::new());
+    for service in services {
+        match of_service(state, deployment, service) {
+            DeploymentOutcome::Completed => {}
+            DeploymentOutcome::InProgress => outcome = DeploymentOutcome::InProgress,
+            other => ended.push((service, other)),
+        }
+    }
+    // The root cause comes before the services that it holds back.
+    let cause = ended
+        .into_iter()
+        .min_by_key(|(service, _)| wave::failure(state, service).is_some());
+    cause.map_or(outcome, |(_, outcome)| outcome)
+}
+
+fn of_service(state: &State, deployment: &Deployment, service: &Service) -> DeploymentOutcome {
+    let (name, rollout) = (&service.spec.name, &service.rollout);
+    let is_rollback = deployment.cause != DeploymentCause::Up;
+    let unless_failed = |outcome| match status::failure(state, service) {
+        Some(reason) => DeploymentOutcome::Failed(format!("{name}: {reason}")),
+        None => outcome,
+    };
+    match rollout.phase {
+        // A step's rollout completes at once, and its service may have no container that waits for it.
+        RolloutPhase::Completed if !is_rollback && service.spec.pre_start_of.is_some() => {
+            unless_failed(DeploymentOutcome::Completed)
+        }
+        RolloutPhase::Completed => DeploymentOutcome::Completed,
+        // The rollback is what the user asked for, or an earlier deployment has caused it.
+        RolloutPhase::RolledBack if is_rollback || rollout.started_at < deployment.at => {
+            DeploymentOutcome::Completed
+        }
+        RolloutPhase::Paused | RolloutPhase::RollbackPaused | RolloutPhase::RolledBack => {
+            let reason = format!("{name}: {}", rollout.reason);
+            if rollout.reason.is_request() {
+                DeploymentOutcome::Canceled(reason)
+            } else {
+                DeploymentOutcome::Failed(reason)
+            }
+        }
+        // A rollback does not start a stopped service, so there is nothing to wait for.
+        RolloutPhase::Deploying | RolloutPhase::Updating | RolloutPhase::RollingBack
+            if is_rollback && slot::active(state, service).is_empty() =>
+        {
+            DeploymentOutcome::Completed
+        }
+        RolloutPhase::Deploying
+        | RolloutPhase::Updating
+        | RolloutPhase::Canary
+        | RolloutPhase::RollingBack => unless_failed(DeploymentOutcome::InProgress),
+    }
+}
