@@ -85,7 +85,7 @@ use crate::state::{Batch, Change, Draft, RequestId, State};
 
 pub use cluster::find_node;
 pub use command::{Command, DeployOptions, Reply};
-pub use deploy::base::Base;
+pub use deploy::base::base_of;
 pub use deploy::check_limits;
 pub(crate) use deploy::storage::sets_backup;
 pub(crate) use deploy::{steps, stop_first};
@@ -957,6 +957,9 @@ fn dispatch(draft: &mut Draft<'_>, command: Command) -> Result<Reply, CommandErr
         Command::AdoptData { name, node } => data::adopt(draft, &name, &node),
         Command::StartOperation { goal } => operation::start(draft, goal),
         Command::AdvanceOperation { id, event } => operation::advance(draft, id, event),
+        Command::CancelDeployments { stack, services } => {
+            Ok(operation::deploy::cancel(draft, &stack, &services))
+        }
         Command::CancelDrain { node } => operation::cancel_drain(draft, &node),
         Command::CancelOperations { volumes } => operation::cancel(draft, &volumes),
         Command::SetPlugin {

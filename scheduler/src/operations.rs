@@ -14,9 +14,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use wharfie_model::backup::LocalSnapshot;
 use wharfie_model::id::{ContainerId, NodeId};
 use wharfie_model::node::{Availability, Node, NodeState};
-use wharfie_model::operation::{Failure, Goal, Interrupted, Operation, Stage};
+use wharfie_model::operation::{Failure, Goal, Interrupted, Operation, Outcome, Stage};
+use wharfie_model::pending_deployment::PendingDeployment;
 use wharfie_model::task::{DesiredState, Task};
 
 use self::drain::DrainStep;
@@ -28,6 +30,8 @@ use crate::state::State;
 pub enum Step {
     /// Brings images and data to the nodes, and changes nothing.
     Prepare,
+    /// Pulls the images of a deployment, takes its snapshots, and reports [`Event::Staged`].
+    Stage,
     /// Waits for another state.
     Wait,
     /// Waits for the containers that a drain has moved. If they take too long, the worker reports [`Event::Failed`].
@@ -48,6 +52,12 @@ pub enum Step {
 pub enum Event {
     /// With the containers that are about to be stopped.
     Prepared(BTreeMap<ContainerId, Interrupted>),
+    /// A deployment can be applied.
+    Staged {
+        snapshots: BTreeMap<String, LocalSnapshot>,
+        /// The pulls that have failed, and are tolerated.
+        warnings: Vec<String>,
+    },
     Stopped,
     Transferred,
     Resumed,
@@ -60,6 +70,11 @@ pub enum Event {
 pub fn next(state: &State, operation: &Operation, is_prepared: bool) -> Step {
     if let Some(failure) = failure(state, operation).filter(|_| operation.is_under_way()) {
         return Step::Report(Event::Failed(failure));
+    }
+    if let Some(request) = operation.goal.pending_deployment() {
+        let rollback = on_stack(state, &request.definition.name);
+        let must_wait = rollback.is_some_and(|row| row.stage == Stage::Transferring);
+        return if must_wait { Step::Wait } else { Step::Stage };
     }
     let drained = operation
         .goal
@@ -168,6 +183,33 @@ pub fn on_stack<'a>(state: &'a State, stack: &str) -> Option<&'a Arc<Operation>>
     active(state).find(|row| row.goal.stack() == Some(stack))
 }
 
+/// Returns the deployments of this stack that are being prepared.
+pub fn pending_deployments<'a>(
+    state: &'a State,
+    stack: &'a str,
+) -> impl Iterator<Item = (&'a Arc<Operation>, &'a Arc<PendingDeployment>)> {
+    let pending = active(state).filter_map(|row| Some((row, row.goal.pending_deployment()?)));
+    pending.filter(move |(_, request)| request.definition.name == stack)
+}
+
+/// Returns the deployments of this stack that have failed before they were applied, and that no later one has made up for.
+pub(crate) fn failed_deployments<'a>(
+    state: &'a State,
+    stack: &'a str,
+) -> impl DoubleEndedIterator<Item = (&'a Arc<Operation>, &'a Failure)> {
+    state
+        .operations
+        .iter()
+        .filter_map(move |row| match (&row.goal, &row.stage) {
+            (Goal::Deploy { stack: own, .. }, Stage::Ended(Outcome::Failed(failure)))
+                if own == stack =>
+            {
+                Some((row, failure))
+            }
+            _ => None,
+        })
+}
+
 /// Returns the active drain of this node.
 pub fn on_node<'a>(state: &'a State, node: &NodeId) -> Option<&'a Arc<Operation>> {
     active(state).find(|row| row.goal.drained_node() == Some(node))
@@ -211,7 +253,7 @@ pub(crate) fn one_offs(state: &State, goal: &Goal) -> Vec<Arc<Task>> {
 pub fn affected(state: &State, goal: &Goal) -> Vec<Arc<Task>> {
     let of_volumes = goal.destinations().into_keys().flat_map(|name| match goal {
         Goal::Move { to, .. } => volume_copies::moving(state, name, to),
-        Goal::Restore { .. } | Goal::Rollback { .. } | Goal::Drain { .. } => {
+        Goal::Restore { .. } | Goal::Rollback { .. } | Goal::Drain { .. } | Goal::Deploy { .. } => {
             volume_copies::users(state, name)
         }
     });

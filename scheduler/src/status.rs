@@ -42,6 +42,9 @@ pub struct StackStatus {
     /// The history, oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub deployments: Vec<DeploymentStatus>,
+    /// Whether a deployment has been accepted, and is waiting for its images or snapshots.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_pending_deployment: bool,
     /// Pulls in progress on the responding node and, in a stream, also on the nodes with the
     /// stack's containers.
     pub pulls: Vec<PullStatus>,

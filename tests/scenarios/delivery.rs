@@ -4,7 +4,7 @@ use std::fs;
 
 use crate::registry::Registry;
 use crate::support::cluster::{Cluster, REGISTRY, secs};
-use crate::support::{Host, eventually};
+use crate::support::{Host, binary, eventually};
 
 const MEGABYTE: u64 = 1_000_000;
 const FILE: &str = "services: {web: {image: 'own.invalid/app:1', init: true, command: sleep 9999, deploy: {mode: global}}}";
@@ -502,7 +502,7 @@ fn an_update_that_is_still_pulling_does_not_undo_a_later_command() {
         scope.spawn(|| {
             host.compose("app", FILE, "up -d")
                 .fails_with(1)
-                .says("a later command has changed service web")
+                .says("another command has canceled the deployment of project app")
         });
         eventually("the layer is on its way", || {
             (cluster.host(1).disk_usage("data/images/tmp") > MEGABYTE)
@@ -513,4 +513,48 @@ fn an_update_that_is_still_pulling_does_not_undo_a_later_command() {
         cluster.speed_up(1);
     });
     host.leaves_nothing();
+}
+
+#[test]
+fn a_deployment_outlives_its_client_unless_it_is_interrupted() {
+    let cluster = Cluster::of(1, 1);
+    let host = cluster.host(0);
+    build(host, 1, "one");
+    host.compose("app", FILE, "up -d").succeeds();
+    let file = host.project("app", FILE);
+    for (signal, megabytes, expected) in [("INT", 20, "one"), ("KILL", 21, "two")] {
+        build(host, megabytes, "two");
+        cluster.slow_down(1, 8_000);
+        let mut up = host.command(binary());
+        up.args(["-f", file.to_str().unwrap(), "up", "-d"]);
+        let mut up = up.spawn().unwrap();
+        let is_pending = || {
+            let socket = host.path("run/wharfie.sock");
+            let request = format!(
+                "curl -sf --unix-socket {} http://node/x/stacks/app",
+                socket.display()
+            );
+            host.shell(&request)
+                .succeeds()
+                .stdout
+                .contains("has_pending_deployment")
+        };
+        eventually("the deployment is pending", || {
+            is_pending().then_some(()).ok_or(String::new())
+        });
+        // The process itself is `timeout`.
+        host.shell(&format!("pkill -{signal} -P {}", up.id()))
+            .succeeds();
+        up.wait().unwrap();
+        assert_eq!(is_pending(), signal == "KILL");
+        cluster.speed_up(1);
+        eventually("the deployment has ended", || {
+            let history = host.wharfie("-p app rollout history").succeeds().stdout;
+            (!is_pending() && !history.contains("in progress"))
+                .then_some(())
+                .ok_or(history)
+        });
+        assert_eq!(version(host), expected);
+    }
+    host.wharfie("-p app down").succeeds();
 }

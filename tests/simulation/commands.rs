@@ -12,6 +12,7 @@ use scheduler::control_plane::command::{
 use wharfie_model::cluster::{CertificateAuthority, Cluster, ClusterSettings, Secret};
 use wharfie_model::container::ContainerSpec;
 use wharfie_model::id::NodeId;
+use wharfie_model::image::ImagePin;
 use wharfie_model::node::{Availability, NodeDescription, Role};
 use wharfie_model::service::{AnonymousVolumes, ServiceSpec};
 use wharfie_model::time::Timestamp;
@@ -167,6 +168,15 @@ pub(crate) fn create_container(number: u64) -> Command {
             ..ServiceSpec::default()
         },
         node: None,
+    }
+}
+
+/// Lets the names in a deployment stand for one of a few images.
+pub(crate) fn pin_images(command: &mut Command, number: u64) {
+    if let Command::Deploy { stack, options } = command {
+        let pin = ImagePin::new(format!("sha256:{:064}", number % 3), None);
+        let services = stack.services.keys();
+        options.pins = services.map(|name| (name.clone(), pin.clone())).collect();
     }
 }
 

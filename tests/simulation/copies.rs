@@ -138,6 +138,12 @@ fn work(world: &mut World, state: &State, operation: &Operation) -> Option<Event
             worker.is_prepared = true;
             None
         }
+        // Other commands and faults come in between.
+        Step::Stage if now < worker.since + operation.id.0 % 4 * SECOND / 2 => None,
+        Step::Stage => Some(Event::Staged {
+            snapshots: BTreeMap::new(),
+            warnings: Vec::new(),
+        }),
         Step::Wait | Step::Settle => None,
         Step::Stop => Some(Event::Prepared(BTreeMap::new())),
         Step::Report(event) => Some(event),

@@ -1,6 +1,7 @@
 //! Permanent losses: workers that leave or are removed, and a majority of managers that does not come back.
 
 use scheduler::control_plane::command::{Command, Force};
+use scheduler::operations;
 use scheduler::reconcile::data::loss;
 use scheduler::reconcile::fencing;
 use scheduler::state::State;
@@ -9,6 +10,7 @@ use wharfie_model::service::Service;
 use wharfie_model::task::{Task, TaskState};
 
 use crate::commands::{self, node};
+use crate::project::STACK;
 use crate::world::World;
 
 /// Lets a worker leave the cluster, or an administrator remove it.
@@ -102,7 +104,10 @@ pub(crate) fn lose_majority(world: &mut World) -> Result<(), String> {
 /// it did.
 pub(crate) fn deploy_valid_stack(world: &mut World) -> bool {
     let are_ready = (world.committed.nodes.values()).all(|node| node.state() == NodeState::Ready);
-    if !world.is_idle() || !are_ready {
+    let is_deploying = operations::pending_deployments(&world.committed, STACK)
+        .next()
+        .is_some();
+    if !world.is_idle() || !are_ready || is_deploying {
         return false;
     }
     let inactive =

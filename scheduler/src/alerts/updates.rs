@@ -19,7 +19,9 @@ pub(super) fn failed(state: &State) -> Vec<Alert> {
     (stacks.into_iter())
         .filter(|(stack, _)| state.has_stack_services(stack))
         .flat_map(|(stack, deployments)| {
-            let update = last_failure(&deployments).or_else(|| still_paused(state, stack));
+            let update = not_applied(state, stack)
+                .or_else(|| last_failure(&deployments))
+                .or_else(|| still_paused(state, stack));
             update.into_iter().chain(stalled(state, stack))
         })
         .collect()
@@ -30,6 +32,12 @@ fn stalled(state: &State, stack: &str) -> Option<Alert> {
     let reason = operations::stall(state, stack)?.to_string();
     let title = format!("The rollback of stack {stack} with its data failed");
     Some(alert(format!("rollback/{stack}"), title, &reason))
+}
+
+/// The deployment has no record in the history, and its client may be gone.
+fn not_applied(state: &State, stack: &str) -> Option<Alert> {
+    let (_, cause) = operations::failed_deployments(state, stack).next_back()?;
+    Some(failure(stack, &cause.to_string()))
 }
 
 /// Returns the failure of the last deployment that has a result. One in progress resolves nothing.

@@ -9,32 +9,32 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use wharfie_model::alert::{BackupFailure, SentAlert};
-use wharfie_model::backup::{BackupStep, LocalSnapshot, Repository, SnapshotMark};
+use wharfie_model::backup::{BackupStep, Repository, SnapshotMark};
 use wharfie_model::cluster::{CertificateAuthority, Cluster, Secret};
 use wharfie_model::content::ContentSpec;
 use wharfie_model::data::Data;
 use wharfie_model::http_route::{AcmeAccount, HostCertificate, LocalAuthority};
 use wharfie_model::id::{ContainerId, NetworkId, NodeId};
-use wharfie_model::image::ImagePin;
 use wharfie_model::network::NetworkSpec;
 use wharfie_model::node::{
     AddressPool, Availability, NodeConflict, NodeDescription, NodeLabel, Role,
 };
 use wharfie_model::operation::{Goal, OperationId};
+use wharfie_model::pending_deployment::AppliedDeployment;
 use wharfie_model::plugin::Plugin;
 use wharfie_model::scope::StackScope;
-use wharfie_model::service::{AnonymousVolumes, ServiceSpec};
+use wharfie_model::service::ServiceSpec;
 use wharfie_model::stack::Stack;
 use wharfie_model::task::StopRequest;
 use wharfie_model::time::Timestamp;
 use wharfie_model::volume::VolumeSpec;
 
-use super::Base;
 use super::sources::SourceCommand;
 use crate::operations::Event;
 use crate::reconcile::data::survey::Survey;
 use crate::reconcile::rebalance::RebalancePlan;
 pub use wharfie_model::dependency::Dependencies;
+pub use wharfie_model::deploy_options::{DeployOptions, ExpectedService, Orphans, Recreate, Start};
 
 /// A command. Service names are keys of the Compose file; an empty list means all services.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -43,7 +43,8 @@ pub use wharfie_model::dependency::Dependencies;
     reason = "commands are rare, and are queued in a box"
 )]
 pub enum Command {
-    /// `up`, `create`, `scale` with a file.
+    /// Applies a deployment at once. Previews use it, and so does the operation [`Goal::Deploy`], which is how managers
+    /// deploy.
     Deploy {
         stack: Stack,
         options: DeployOptions,
@@ -231,6 +232,11 @@ pub enum Command {
     /// Ctrl-C: cancels the operations on any of these volumes.
     CancelOperations {
         volumes: Vec<String>,
+    },
+    /// Ctrl-C, `stop` and `down`: cancels the deployments of these services that are still being prepared.
+    CancelDeployments {
+        stack: String,
+        services: Vec<String>,
     },
     /// Cancels the drain that moves this node's volumes.
     CancelDrain {
@@ -534,100 +540,6 @@ pub enum Force {
     Yes,
 }
 
-/// Options of a deployment.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(default)]
-pub struct DeployOptions {
-    /// Deploy only these services and their dependencies; all if empty.
-    pub services: Vec<String>,
-    /// Jobs and migrations to rerun even though they have completed with this definition.
-    pub rerun: Vec<String>,
-    pub dependencies: Dependencies,
-    pub recreate: Recreate,
-    /// The recreate policy for dependencies that are not named. It can only add to the containers
-    /// that are recreated.
-    pub recreate_dependencies: Recreate,
-    /// Overrides the number of replicas.
-    pub scale: BTreeMap<String, u32>,
-    pub orphans: Orphans,
-    /// `--all-resources`: also creates the networks and volumes that no selected service uses.
-    pub all_resources: bool,
-    /// Services that are in the files but not selected, by name or by profile: they are not orphans.
-    pub disabled: BTreeSet<String>,
-    /// Resolved images by service, as far as they are known: containers with another image are
-    /// recreated. For mounted images, see [`mount_pin_key`](wharfie_model::image::mount_pin_key).
-    pub pins: BTreeMap<String, ImagePin>,
-    /// Registry credentials for the stack's images, by registry. They are added to the stored ones.
-    pub logins: BTreeMap<String, Secret>,
-    /// The nodes with files at the mounted host paths. Without it, the last survey still applies.
-    pub host_paths: Option<Survey>,
-    pub start: Start,
-    pub anonymous_volumes: AnonymousVolumes,
-    /// Seconds before replaced containers are killed; defaults to each spec's own grace period.
-    pub grace_seconds: Option<i64>,
-    /// `USER@HOST`, for the history.
-    pub by: String,
-    /// The commit that the stack's Git source is deploying. The node sets it, and ignores the value in a request.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub commit: Option<String>,
-    /// The stack as the manager found it when it received the request. It ignores the value in a request.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "schema", schemars(skip))]
-    pub base: Option<Base>,
-    /// The state that a plan was made for, as returned by [`plan::base`](crate::plan::base). The
-    /// deployment is rejected if the state differs.
-    pub planned_base: Option<String>,
-    /// The services as the client last saw them. If any has changed since, nothing is deployed.
-    pub expected: BTreeMap<String, ExpectedService>,
-    /// The snapshots that the manager has just taken, by volume.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub snapshots: BTreeMap<String, LocalSnapshot>,
-}
-
-/// A service as a client last saw it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(rename_all = "snake_case")]
-pub enum ExpectedService {
-    /// No service with this name existed.
-    Absent,
-    /// The time at which its definition last changed.
-    ChangedAt(Timestamp),
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(rename_all = "snake_case")]
-pub enum Recreate {
-    #[default]
-    IfChanged,
-    /// `--force-recreate`.
-    Always,
-    /// `--no-recreate`.
-    Never,
-}
-
-/// Handling of the stack's services that are no longer in the file.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(rename_all = "snake_case")]
-pub enum Orphans {
-    #[default]
-    Keep,
-    Remove,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(rename_all = "snake_case")]
-pub enum Start {
-    #[default]
-    Now,
-    /// `--no-start`: containers are created but not started.
-    Later,
-}
-
 /// Handling of volumes whose users are removed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -715,4 +627,26 @@ pub enum Reply {
     /// removed its vote.
     NodeDemoted,
     Done,
+}
+
+impl Reply {
+    /// Returns what the user is told about a deployment that is part of this revision.
+    pub fn into_applied(self, revision: u64) -> AppliedDeployment {
+        let mut applied = AppliedDeployment {
+            revision,
+            ..AppliedDeployment::default()
+        };
+        if let Self::Deployed {
+            orphans,
+            replaced_networks,
+            stop_first,
+            ..
+        } = self
+        {
+            applied.orphans = orphans;
+            applied.replaced_networks = replaced_networks;
+            applied.stop_first = stop_first;
+        }
+        applied
+    }
 }

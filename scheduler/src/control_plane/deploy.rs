@@ -91,7 +91,7 @@ pub(super) fn deploy(
     let (name, first, before) = (stack.name.clone(), draft.len(), draft.state().clone());
     let reply = deploy_because(draft, stack, options, DeploymentCause::Up)?;
     if let Some(base) = &options.base {
-        base.check(&before, draft.state(), &name)?;
+        base::check(base, &before, draft.state(), &name)?;
     }
     size::check_written(&name, draft.changes().get(first..).unwrap_or_default())?;
     if let Some(commit) = &options.commit {

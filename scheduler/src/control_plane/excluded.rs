@@ -7,10 +7,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use wharfie_model::deployment::Deployment;
+use wharfie_model::operation::Outcome;
 use wharfie_model::service::{Service, ServiceSpec};
 
 use super::error::CommandError;
-use super::{history, services};
+use super::{history, operation, services};
+use crate::operations;
 use crate::state::draft::IdGenerator;
 use crate::state::{Change, Draft, State};
 
@@ -34,6 +36,7 @@ impl ExcludedStacks {
             if !is_defined(draft.state(), stack) {
                 continue;
             }
+            operation::deploy::end_pending(draft, stack, &Outcome::Canceled, |_| true);
             let blanks = of_stack(draft.state(), stack).map(|it| Change::SetService(blank(it)));
             let records = history::deployments(draft.state(), stack);
             let records =
@@ -58,6 +61,9 @@ impl ExcludedStacks {
 
 fn is_defined(state: &State, stack: &str) -> bool {
     of_stack(state, stack).any(|it| it.removal.is_none() || *it.spec != blank_spec(&it.spec))
+        || operations::pending_deployments(state, stack)
+            .next()
+            .is_some()
 }
 
 fn of_stack<'a>(state: &'a State, stack: &'a str) -> impl Iterator<Item = &'a Arc<Service>> {

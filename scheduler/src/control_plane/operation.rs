@@ -3,6 +3,7 @@
 //! An operation holds its containers with a [copy](volume_copy) that has no lease. Everything that its success changes is
 //! part of one command: the volumes, the history, and for a rollback the definitions.
 
+pub(super) mod deploy;
 mod drain;
 mod rollback;
 
@@ -25,6 +26,11 @@ use crate::state::{Change, Draft, State};
 
 /// Begins an operation, or continues the one that has this goal already.
 pub(super) fn start(draft: &mut Draft<'_>, goal: Goal) -> Result<Reply, CommandError> {
+    if let Some(request) = goal.pending_deployment()
+        && let Some(reply) = deploy::apply_unless_pending(draft, request)?
+    {
+        return Ok(reply);
+    }
     let same = operations::active(draft.state()).find(|row| is_same(&row.goal, &goal));
     let Some(same) = same.cloned() else {
         return Ok(Reply::OperationStarted {
@@ -42,6 +48,9 @@ fn begin(draft: &mut Draft<'_>, goal: Goal) -> Result<OperationId, CommandError>
     for operation in &operations::claiming(draft.state(), &goal.volumes()) {
         give_way(draft, operation, Outcome::Superseded)?;
     }
+    if let Some(stack) = goal.stack() {
+        deploy::end_pending(draft, stack, &Outcome::Superseded, |_| true);
+    }
     let last = draft.state().operations.iter().map(|row| row.id.0).max();
     let mut operation = Operation {
         id: OperationId(last.map_or(1, |last| last + 1)),
@@ -50,6 +59,7 @@ fn begin(draft: &mut Draft<'_>, goal: Goal) -> Result<OperationId, CommandError>
         interrupted: BTreeMap::new(),
         services: [].into(),
         drain: DrainProgress::default(),
+        applied: None,
     };
     if let Some(node) = operation.goal.drained_node().cloned() {
         drain::pause(draft, &mut operation, &node)?;
@@ -70,7 +80,7 @@ fn is_same(one: &Goal, other: &Goal) -> bool {
         Goal::Rollback {
             stack, deployment, ..
         } => Some((stack.clone(), *deployment)),
-        Goal::Move { .. } | Goal::Restore { .. } | Goal::Drain { .. } => None,
+        Goal::Move { .. } | Goal::Restore { .. } | Goal::Drain { .. } | Goal::Deploy { .. } => None,
     };
     one == other
         || target(one).is_some() && target(one) == target(other)
@@ -123,6 +133,15 @@ pub(super) fn advance(
             operation.interrupted = interrupted;
             stop(draft, operation)?;
         }
+        (
+            Event::Staged {
+                snapshots,
+                warnings,
+            },
+            Stage::Preparing,
+        ) => {
+            deploy::finish(draft, operation, snapshots, warnings)?;
+        }
         (Event::Stopped, Stage::Stopping) => {
             // A node may have reported a running container since the worker looked.
             if operations::next(draft.state(), &operation, true)
@@ -146,6 +165,7 @@ pub(super) fn advance(
         }
         (
             Event::Prepared(_)
+            | Event::Staged { .. }
             | Event::Stopped
             | Event::Transferred
             | Event::Resumed
@@ -221,6 +241,8 @@ fn stop(draft: &mut Draft<'_>, mut operation: Operation) -> Result<(), CommandEr
         } => operation.services = rollback::check(draft.state(), stack, *deployment, snapshots)?,
         // Its moves hold the containers.
         Goal::Drain { .. } => return Ok(()),
+        // Its rollout replaces them.
+        Goal::Deploy { .. } => return Ok(()),
     }
     if let Some(job) = operations::running_job(draft.state(), &operation.goal)
         && operation.goal.stack().is_some()
@@ -287,7 +309,7 @@ fn finish(draft: &mut Draft<'_>, mut operation: Operation) -> Result<(), Command
             // The earlier version starts afresh.
             operation.interrupted.clear();
         }
-        Goal::Drain { .. } => {}
+        Goal::Drain { .. } | Goal::Deploy { .. } => {}
     }
     conclude(draft, operation, outcome);
     Ok(())
@@ -373,14 +395,21 @@ fn fail(
             failure.hint =
                 Some("The data may have been replaced already. Repeat the restore.".into());
         }
-        Goal::Rollback { .. } | Goal::Restore { .. } | Goal::Move { .. } | Goal::Drain { .. } => {}
+        Goal::Rollback { .. }
+        | Goal::Restore { .. }
+        | Goal::Move { .. }
+        | Goal::Drain { .. }
+        | Goal::Deploy { .. } => {}
     }
     volume_copies::abort(draft, &operation.id.copy());
     conclude(draft, operation.clone(), Outcome::Failed(failure));
     Ok(())
 }
 
-fn conclude(draft: &mut Draft<'_>, operation: Operation, outcome: Outcome) {
+fn conclude(draft: &mut Draft<'_>, mut operation: Operation, outcome: Outcome) {
+    if let Goal::Deploy { request, .. } = &mut operation.goal {
+        *request = None;
+    }
     if let Some(node) = operation.goal.drained_node() {
         drain::unpause(draft, &operation, node);
     }

@@ -22,6 +22,7 @@ pub(super) fn execute(
         | Command::ResumeRollout { stack, .. }
         | Command::PromoteRollout { stack, .. }
         | Command::AbortRollout { stack, .. }
+        | Command::CancelDeployments { stack, .. }
             if *stack == scope.stack => {}
         _ => return Err(Refusal::of(scope, "this command", None).into()),
     }

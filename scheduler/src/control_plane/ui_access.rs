@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use wharfie_model::cluster::Secret;
+use wharfie_model::operation::Outcome;
 use wharfie_model::ui_access::UiToken;
 
 use super::command::Reply;
@@ -40,9 +41,15 @@ pub(super) fn end_sessions(draft: &mut Draft<'_>, name: &str) -> Reply {
 
 pub(super) fn remove_token(draft: &mut Draft<'_>, name: String) -> Result<Reply, CommandError> {
     let mut access = (*draft.state().ui_access).clone();
-    if access.tokens.remove(&name).is_none() {
+    let Some(token) = access.tokens.remove(&name) else {
         let kind = KIND.into();
         return Err(CommandError::UnknownContent { kind, name });
+    };
+    // Its requests are aborted, but a deployment outlives its request.
+    if let Some(scope) = &token.scope {
+        super::operation::deploy::end_pending(draft, &scope.stack, &Outcome::Canceled, |request| {
+            request.scope.as_ref() == Some(scope)
+        });
     }
     draft.push(Change::SetUiAccess(Arc::new(access)));
     Ok(Reply::Done)

@@ -20,6 +20,7 @@ mod older_containers;
 mod operations;
 mod outages;
 mod overlapping_commands;
+mod pending_deployments;
 mod published_ports;
 mod rebalance;
 mod restarts;

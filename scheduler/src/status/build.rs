@@ -121,6 +121,9 @@ pub fn of(state: &State, stack: &str) -> StackStatus {
                 outcome: deployment.outcome.clone(),
             })
             .collect(),
+        has_pending_deployment: operations::pending_deployments(state, stack)
+            .next()
+            .is_some(),
         pulls: Vec::new(),
         removing_networks: Vec::new(),
         operation_errors: Vec::new(),

@@ -48,13 +48,16 @@ impl World {
         }
         let number = self.last_command + 1;
         let is_copy = self.project.choices.uses("copies") && self.random.happens(250);
-        let command = match is_copy.then(|| copies::begin(self, number)).flatten() {
+        let mut command = match is_copy.then(|| copies::begin(self, number)).flatten() {
             Some(copy) => copy.into(),
             None if self.rebalances && number.is_multiple_of(3) => {
                 commands::rebalance(number).into()
             }
             None => commands::draw(&mut self.project, number, self.hosts.len()),
         };
+        if self.pulls_images {
+            commands::pin_images(&mut command.command, number);
+        }
         // Otherwise the next deployment would interrupt nearly every `down`.
         let longest = match command.command {
             Command::RemoveStack { .. } => 8 * SECOND,

@@ -82,6 +82,7 @@ impl World {
                 if let Some(sabotage) = self.sabotage {
                     sabotage.distort_command(&mut command);
                 }
+                *command = self.as_operation(to, *command);
                 self.hosts[to].callers.insert(id.clone(), from);
                 self.handle_input(to, Input::Command { id, command })
             }

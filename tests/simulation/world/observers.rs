@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
-use scheduler::control_plane::Command;
+use scheduler::control_plane::{Command, base_of};
 use scheduler::reconcile::data::survey::{self, Listing, Survey};
 use scheduler::reconcile::slot;
 use scheduler::state::State;
 use wharfie_model::id::NodeId;
+use wharfie_model::operation::Goal;
+use wharfie_model::pending_deployment::PendingDeployment;
 use wharfie_model::service::Service;
 use wharfie_model::task::{Task, TaskState};
 
@@ -91,6 +93,21 @@ impl World {
             found: (responsive.map(|other| (node(other), listing(other)))).collect(),
             paths,
         });
+    }
+
+    /// Turns a deployment into its operation, as the API on this host would.
+    pub(super) fn as_operation(&self, host: usize, command: Command) -> Command {
+        match (command, self.control_plane(host)) {
+            (Command::Deploy { stack, options }, Some(manager)) => Command::StartOperation {
+                goal: Goal::deploy(PendingDeployment {
+                    base: base_of(manager.state(), &stack.name, self.clock_of(host)),
+                    definition: stack,
+                    options,
+                    scope: None,
+                }),
+            },
+            (command, _) => command,
+        }
     }
 
     /// Returns whether a request from one host to another gets a response.

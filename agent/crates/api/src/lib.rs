@@ -95,8 +95,8 @@ use remote::RemoteListener;
 pub use x::backups::schedule::run_snapshots;
 pub use x::delivery::copies::keep_image_copies;
 pub use x::delivery::gc::collect_images;
+pub use x::operations::deployment::deployer;
 pub use x::operations::worker::run_operations;
-pub use x::volumes::snapshots::before_update::deployer;
 
 /// Serves the sockets until shutdown, then gives open connections a short grace period. Web UI
 /// clients are forwarded to `socket`, which is one of those sockets. Meanwhile, events are

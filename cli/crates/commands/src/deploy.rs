@@ -3,6 +3,7 @@
 pub(crate) mod bind_copy;
 mod failure_report;
 pub(crate) mod orphans;
+pub(crate) mod pending;
 pub(crate) mod prefetch;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -105,6 +106,10 @@ impl ServiceAction {
         names.check(&self.request.services, |name| {
             before.services.iter().any(|service| service.name == name)
         })?;
+        let only_stops = matches!(self.intent, Intent::Stop | Intent::Kill);
+        if self.intent == Intent::Stop {
+            pending::supersede(&client, &before, &self.request.services).await?;
+        }
         if self.stops_containers() && !self.request.services.is_empty() {
             let named = std::mem::take(&mut self.request.services);
             self.request.services = deployed(&with_steps(named, &before), &before);
@@ -137,7 +142,6 @@ impl ServiceAction {
         if starts {
             converge::refuse_paused_dependencies(&client, &before, &services).await?;
         }
-        let only_stops = matches!(self.intent, Intent::Stop | Intent::Kill);
         if !only_stops {
             let paths = before
                 .services

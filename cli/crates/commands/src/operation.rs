@@ -1,4 +1,4 @@
-//! Waits for a move, a restore, a drain or a rollback of data. The cluster completes it even if the client goes away, so Ctrl-C
+//! Waits for an operation, such as a move, a restore or a deployment. The cluster completes it even if the client goes away, so Ctrl-C
 //! has to cancel it.
 
 use hyper::Method;

@@ -12,11 +12,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::backup::{LocalSnapshot, SnapshotMark};
 use super::id::{ContainerId, NodeId, TaskId};
+use super::pending_deployment::{AppliedDeployment, PendingDeployment};
 
 /// Operations are numbered in the order in which they begin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -31,7 +33,7 @@ impl OperationId {
 }
 
 /// An operation in the replicated state.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Operation {
     pub id: OperationId,
     pub goal: Goal,
@@ -44,6 +46,9 @@ pub struct Operation {
     pub services: BTreeSet<String>,
     #[serde(default)]
     pub drain: DrainProgress,
+    /// Set when a [`Goal::Deploy`] has succeeded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub applied: Option<Box<AppliedDeployment>>,
 }
 
 impl Operation {
@@ -69,9 +74,16 @@ impl Operation {
 }
 
 /// What an operation is to achieve.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Goal {
+    /// `up`, and whatever else deploys a definition. It succeeds when the leader has applied it: the outcome of its rollout
+    /// is stored in the [history](super::deployment). It has no row if there is nothing to prepare.
+    Deploy {
+        stack: String,
+        /// Dropped when the operation ends, since it contains secrets.
+        request: Option<Arc<PendingDeployment>>,
+    },
     /// `volume move`
     Move {
         /// The node that has each volume.
@@ -106,6 +118,22 @@ pub enum Goal {
 }
 
 impl Goal {
+    pub fn deploy(request: PendingDeployment) -> Self {
+        Self::Deploy {
+            stack: request.definition.name.clone(),
+            request: Some(Arc::new(request)),
+        }
+    }
+
+    /// Returns the deployment that is still being prepared.
+    pub fn pending_deployment(&self) -> Option<&Arc<PendingDeployment>> {
+        if let Self::Deploy { request, .. } = self {
+            request.as_ref()
+        } else {
+            None
+        }
+    }
+
     /// Returns the node that gets the data of each volume.
     pub fn destinations(&self) -> BTreeMap<&String, &NodeId> {
         match self {
@@ -116,7 +144,7 @@ impl Goal {
             Self::Rollback { snapshots, .. } => {
                 (snapshots.iter().map(|(name, local)| (name, &local.node))).collect()
             }
-            Self::Drain { .. } => BTreeMap::new(),
+            Self::Drain { .. } | Self::Deploy { .. } => BTreeMap::new(),
         }
     }
 
@@ -138,7 +166,10 @@ impl Goal {
     pub fn drained_node(&self) -> Option<&NodeId> {
         match self {
             Self::Drain { node, .. } => Some(node),
-            Self::Move { .. } | Self::Restore { .. } | Self::Rollback { .. } => None,
+            Self::Move { .. }
+            | Self::Restore { .. }
+            | Self::Rollback { .. }
+            | Self::Deploy { .. } => None,
         }
     }
 
@@ -146,7 +177,9 @@ impl Goal {
     pub fn stack(&self) -> Option<&str> {
         match self {
             Self::Rollback { stack, .. } => Some(stack),
-            Self::Move { .. } | Self::Restore { .. } | Self::Drain { .. } => None,
+            Self::Move { .. } | Self::Restore { .. } | Self::Drain { .. } | Self::Deploy { .. } => {
+                None
+            }
         }
     }
 }
@@ -166,6 +199,7 @@ impl fmt::Display for Goal {
             Self::Rollback { stack, .. } => {
                 write!(f, "the rollback of project {stack} with its data")
             }
+            Self::Deploy { stack, .. } => write!(f, "the deployment of project {stack}"),
             Self::Drain { name, .. } => write!(f, "the drain of node {name}"),
         }
     }

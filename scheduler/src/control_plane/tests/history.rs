@@ -11,7 +11,7 @@ use crate::control_plane::command::{
     Command, DeployOptions, Orphans, RunningContainers, Start, Volumes,
 };
 use crate::control_plane::history::{deployments, has_rejected};
-use crate::control_plane::{Base, CommandError, Reply};
+use crate::control_plane::{CommandError, Reply, base_of};
 use crate::reconcile::rollout::exited;
 
 fn back(world: &mut World, services: &[&str], to: Option<u64>) -> Result<Reply, CommandError> {
@@ -262,7 +262,7 @@ fn a_plan_is_applied_only_to_the_state_that_it_was_made_for() {
 /// Begins a deployment that reaches the leader later, and lets time pass.
 fn begin(world: &mut World) -> DeployOptions {
     world.wait(Duration::from_secs(1));
-    let base = Base::of(world.plane.state(), "shop", world.now);
+    let base = base_of(world.plane.state(), "shop", world.now);
     world.wait(Duration::from_secs(1));
     DeployOptions {
         base: Some(base),

@@ -12,16 +12,17 @@
 //! A deployment is rejected if its containers would start empty even though they had data on
 //! a node that is not the user's own host ([`HostPathError`]).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use wharfie_model::content_template::is_template;
 use wharfie_model::copies::{Copies, Location};
-use wharfie_model::data::{Contents, Data};
+use wharfie_model::data::Data;
 use wharfie_model::id::NodeId;
 use wharfie_model::service::ServiceSpec;
 use wharfie_model::stack::Stack;
+pub use wharfie_model::survey::{Listing, Survey};
 use wharfie_model::task::Task;
 
 use super::host_paths::{
@@ -32,24 +33,6 @@ use super::{devices, records};
 use crate::assignment::spec_of;
 use crate::reconcile::place;
 use crate::state::{Draft, State};
-
-/// What a node has at each path that exists there.
-pub type Listing = BTreeMap<String, Contents>;
-
-/// The nodes' responses about a deployment's host paths.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Survey {
-    /// The node that runs the deployment.
-    pub origin: NodeId,
-    /// Whether the user is on another machine than that node, and so cannot see its files.
-    #[serde(default)]
-    pub is_remote: bool,
-    /// The paths that the nodes were asked about: see [`paths_of`].
-    pub paths: BTreeSet<String>,
-    /// Nodes that did not respond are absent.
-    pub found: BTreeMap<NodeId, Listing>,
-}
 
 /// A deployment would replace data on another node with an empty directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -75,35 +58,6 @@ impl HostPathError {
                 "Run `wharfie down`, and move the files to {path} on {node}. To start without them, run `wharfie volume discard {former}` instead of moving them."
             ),
         }
-    }
-}
-
-impl Survey {
-    /// Returns the nodes with files at a path.
-    pub fn holders(&self, path: &str) -> BTreeSet<NodeId> {
-        let holders = self.found.keys().filter(|node| self.has_files(node, path));
-        holders.cloned().collect()
-    }
-
-    /// Returns whether the user runs the command on this node.
-    pub fn is_users_host(&self, node: &NodeId) -> bool {
-        !self.is_remote && *node == self.origin
-    }
-
-    /// Returns whether the node has responded that it has files at the path.
-    pub fn has_files(&self, node: &NodeId, path: &str) -> bool {
-        let contents = self.found.get(node).and_then(|listing| listing.get(path));
-        contents == Some(&Contents::Files)
-    }
-
-    /// Returns true unless the node has responded that it has no files at the path.
-    pub fn may_have_files(&self, node: &NodeId, path: &str) -> bool {
-        self.has_files(node, path) || !self.found.contains_key(node) || !self.paths.contains(path)
-    }
-
-    fn is_missing(&self, node: &NodeId, path: &str) -> bool {
-        let listing = self.found.get(node);
-        self.paths.contains(path) && listing.is_some_and(|listing| !listing.contains_key(path))
     }
 }
 

@@ -35,7 +35,7 @@ fn work_until(fleet: &mut Fleet, id: OperationId, is_there: impl Fn(&Stage) -> b
         }
         fleet.settle();
         let event = match operations::next(&fleet.state, fleet.state.operation(id).unwrap(), true) {
-            Step::Prepare | Step::Wait | Step::Settle | Step::Done => continue,
+            Step::Prepare | Step::Stage | Step::Wait | Step::Settle | Step::Done => continue,
             Step::Stop => Event::Prepared([].into()),
             Step::Report(event) => event,
             Step::Transfer => Event::Transferred,

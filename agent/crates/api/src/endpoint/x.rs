@@ -89,6 +89,10 @@ described_endpoints! {
         Deployments { name } = GET "/x/stacks/{name}/deployments",
             state: Response, node: Manager, token: Allow, session: Read, peer: Deny,
             request: Empty, response: Json<Vec<DeploymentSummary>>;
+        /// Cancels the pending deployments of the given services, or of all, and describes them.
+        CancelDeployments { name } = POST "/x/stacks/{name}/cancel",
+            state: Lookup, node: Receiver, token: Deny, session: Deny, peer: Deny,
+            request: Json<Vec<String>>, response: Json<Vec<String>>;
         /// Removes a stack or some of its services.
         Down { name } = POST "/x/stacks/{name}/down",
             state: Lookup, node: Receiver, token: Deny, session: Deny, peer: Deny,

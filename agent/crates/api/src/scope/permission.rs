@@ -45,6 +45,7 @@ pub(crate) fn of(endpoint: &Endpoint) -> Permission<'_> {
             | S::Watch { name }
             | S::Why { name, .. }
             | S::Deployments { name }
+            | S::CancelDeployments { name }
             | S::FormerContainers { name }
             | S::FormerLogs { name, .. }
             | S::RollBack { name }

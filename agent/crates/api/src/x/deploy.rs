@@ -5,16 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use scheduler::control_plane::command::{Command, DeployOptions, ExpectedService, Orphans, Reply};
+use scheduler::control_plane::command::{Command, DeployOptions, ExpectedService, Orphans};
 use scheduler::control_plane::host_binding::bind_ports;
-use scheduler::control_plane::{Base, CommandError, check_limits};
+use scheduler::control_plane::{CommandError, base_of, check_limits};
 use scheduler::plan;
 use scheduler::state::State;
 use wharfie_api_types::x::stack::{Accepted, DeployRequest};
 use wharfie_model::cluster::Secret;
 use wharfie_model::container::{NetworkMode, Protocol, PullPolicy};
+use wharfie_model::deploy_options::Base;
 use wharfie_model::image::ImagePin;
 use wharfie_model::network::NetworkSpec;
+use wharfie_model::pending_deployment::PendingDeployment;
 use wharfie_model::scope::StackScope;
 use wharfie_model::service::ServiceSpec;
 use wharfie_model::stack::Stack;
@@ -24,10 +26,10 @@ use wharfie_sys::clock::wall_time;
 use super::image_resolution::{Baseline, Resolution, ResolvedImages};
 use super::pull_override::FilePolicies;
 use super::restored_workers::wait_for_restored_workers;
-use super::volumes::snapshots::{before_update, predecessors};
+use super::volumes::snapshots::predecessors;
 use super::{
-    delivery, deploy_check, exposed_port, host_paths, image_resolution, linked_paths, login,
-    operations, scoped,
+    deploy_check, exposed_port, host_paths, image_resolution, linked_paths, login, operations,
+    scoped,
 };
 use crate::Context;
 use crate::caller::USER_HEADER;
@@ -293,13 +295,14 @@ impl Prepared {
         Ok(())
     }
 
-    /// Pulls the images, takes the snapshots, and deploys the stack, unless that would undo a command after `base`.
+    /// Resolves the images, and has the leader deploy the stack, unless that would undo a command after `base`.
     pub(super) async fn deploy(
         mut self,
         context: &Arc<Context>,
         base: Base,
     ) -> Result<Accepted, EngineError> {
-        self.options.base = Some(base);
+        self.options.base = Some(base.clone());
+        self.options.snapshots.clear();
         let mut images = self.resolve_images(context).await?;
         let selected = (self.options.dependencies).select(&self.stack, &self.options.services);
         self.file_policies
@@ -323,9 +326,6 @@ impl Prepared {
             ..
         } = self;
         options.pins = images.pins;
-        images
-            .warnings
-            .extend(Box::pin(delivery::deployment::prefetch(context, &stack, &options)).await?);
         context.publish_routes().await?;
         let mut warnings = images.warnings;
         warnings.extend(own_warnings);
@@ -348,31 +348,36 @@ impl Prepared {
             &context.state(),
             &name,
         ));
-        options.snapshots = before_update::take(context, &stack, &options).await?;
-        let mut notes = Vec::from_iter(options.snapshots.keys().map(|name| format!("volume {name} has a snapshot from before this update, for `wharfie rollback --with-data`")));
-        let command = Command::Deploy { stack, options }.within(scope.as_ref());
-        warnings.extend(plan::warnings_of(&context.state(), &name, command.clone()));
-        let answer = context.command(command).await?;
+        let preview = Command::Deploy {
+            stack: stack.clone(),
+            options: options.clone(),
+        };
+        warnings.extend(plan::warnings_of(
+            &context.state(),
+            &name,
+            preview.within(scope.as_ref()),
+        ));
+        let request = PendingDeployment {
+            definition: stack,
+            options,
+            base,
+            scope,
+        };
+        let applied = operations::deployment::run(context, request).await?;
+        warnings.extend(applied.warnings);
         if has_routes {
             warnings.extend(
-                super::ingress::certificate_warnings(context, &name, answer.revision).await?,
+                super::ingress::certificate_warnings(context, &name, applied.revision).await?,
             );
         }
-        if let Reply::Deployed {
-            orphans,
-            replaced_networks,
-            stop_first,
-            ..
-        } = answer.reply
-        {
-            notes.extend(stop_first.iter().map(stop_first_note));
-            warnings.extend(replaced_networks.iter().map(network_warning));
-            warnings.extend(orphans_warning(&orphans).filter(|_| keeps_orphans));
-        }
+        warnings.extend(applied.replaced_networks.iter().map(network_warning));
+        warnings.extend(orphans_warning(&applied.orphans).filter(|_| keeps_orphans));
+        let snapshots = applied.snapshots.iter().map(|volume| snapshot_note(volume));
+        let stop_first = applied.stop_first.iter().map(stop_first_note);
         Ok(Accepted {
-            revision: answer.revision,
+            revision: applied.revision,
             warnings,
-            notes,
+            notes: snapshots.chain(stop_first).collect(),
         })
     }
 }
@@ -460,7 +465,7 @@ pub(super) async fn deploy(
 pub(super) async fn begin(context: &Context, stack: &str) -> Result<Base, EngineError> {
     let requested_at = wall_time();
     operations::wait_for_stack(context, stack).await?;
-    Ok(Base::of(&context.state(), stack, requested_at))
+    Ok(base_of(&context.state(), stack, requested_at))
 }
 
 /// Checks a stack, resolves its images, and deploys it.
@@ -478,6 +483,12 @@ pub(crate) async fn deploy_stack(
     // Docker's clients do not say where they are.
     let prepared = Prepared::new(context, stack, options, logins, false).await?;
     prepared.deploy(context, base).await
+}
+
+fn snapshot_note(volume: &str) -> String {
+    format!(
+        "volume {volume} has a snapshot from before this update, for `wharfie rollback --with-data`"
+    )
 }
 
 fn stop_first_note((service, reason): (&String, &String)) -> String {

@@ -1,13 +1,14 @@
 //! Begins [operations](wharfie_model::operation) for the handlers, and waits for their outcome. The leader's
 //! [`worker`] carries them out, so a request that ends early changes nothing about them.
 
+pub(crate) mod deployment;
 mod payload;
 pub(crate) mod worker;
 
 use std::sync::Arc;
 
 use http::StatusCode;
-use scheduler::control_plane::{Command, Reply, operation_refusal};
+use scheduler::control_plane::{Answer, Command, Reply, operation_refusal};
 use scheduler::operations;
 use wharfie_model::node::Node;
 use wharfie_model::operation::{Goal, Operation, Outcome, Stage};
@@ -27,6 +28,15 @@ pub(super) async fn run(
 ) -> Result<(Arc<Operation>, u64), EngineError> {
     let name = goal.to_string();
     let answer = context.command(Command::StartOperation { goal }).await?;
+    wait(context, &name, answer).await
+}
+
+/// Like [`run`], for an operation that has begun with this answer.
+async fn wait(
+    context: &Context,
+    name: &str,
+    answer: Answer,
+) -> Result<(Arc<Operation>, u64), EngineError> {
     let Reply::OperationStarted { id } = answer.reply else {
         return Err(EngineError::Internal(format!("{name} has no ID")));
     };

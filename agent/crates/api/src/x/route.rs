@@ -34,6 +34,7 @@ pub(crate) async fn stack(
         E::Status { name } => Ok(watch::status(&context, &request, name).await),
         E::Watch { name } => Ok(watch::watch(context.clone(), &request, name)),
         E::Why { name, service } => super::why(&context, name, service).await,
+        E::CancelDeployments { name } => super::operations::deployment::cancel(&context, request, name).await,
         E::Deployments { name } => plan::deployments(&context, name),
         E::Down { name } => stack_actions::down(&context, request, name).await,
         E::Run { name } => run::run(&context, request, name).await,

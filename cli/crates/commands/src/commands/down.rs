@@ -100,6 +100,7 @@ impl Args {
         context
             .stops
             .watch_stack(&client, &before, FailedHook::Fails);
+        deploy::pending::supersede(&client, &before, &self.services).await?;
         let of_services = self
             .volumes_of_services(context, &client, &names, &before)
             .await?;

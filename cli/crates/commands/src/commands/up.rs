@@ -17,7 +17,7 @@ use hyper::Method;
 use scheduler::control_plane::command::{DeployOptions, Orphans, Recreate, Start};
 use scheduler::status::{ServicePhase, StackStatus};
 use wharfie_api_types::x::stack::DeployRequest;
-use wharfie_client::{Client, credentials};
+use wharfie_client::{ApiError, Client, credentials};
 use wharfie_compose::Project;
 use wharfie_model::container::PullPolicy;
 use wharfie_model::service::{AnonymousVolumes, DependencyCondition, ServiceMode};
@@ -31,6 +31,7 @@ use crate::converge;
 use crate::converge::{Convergence, Goal, Wait, stack_path};
 use crate::deploy;
 use crate::error::CliError;
+use crate::operation;
 use crate::plan;
 use crate::progress::{Intent, Progress, StatusDiff};
 use crate::project::{Context, ServiceSelection, dependencies, no_such_service};
@@ -206,6 +207,13 @@ struct PreparedDeployment {
 }
 
 impl PreparedDeployment {
+    /// Returns a request that cancels the deployment, as long as the leader has not applied it.
+    fn cancellation(&self) -> impl Future<Output = Result<Vec<String>, ApiError>> + use<> {
+        let (client, scope) = (self.client.clone(), self.scope.clone());
+        let stack = self.request.stack.name.clone();
+        async move { deploy::pending::cancel(&client, &stack, &scope).await }
+    }
+
     async fn send(self) -> Result<Deployment, CliError> {
         let path = stack_path(&self.request.stack.name, "");
         let request = self.client.send_json(Method::PUT, &path, &self.request);
@@ -215,7 +223,8 @@ impl PreparedDeployment {
             self.pull_progress,
             request,
         )
-        .await?;
+        .await
+        .map_err(operation::explain)?;
         deploy::print_remarks(&accepted);
         Ok(Deployment {
             client: self.client,
@@ -260,8 +269,12 @@ impl Args {
             return self.show_plan(context).await;
         }
         if !self.is_attached() {
-            let deployment = self.prepare(context).await?.send().await?;
-            return self.wait_until_reached(context, &deployment).await;
+            let prepared = self.prepare(context).await?;
+            let cancellation = prepared.cancellation();
+            let Some(sent) = operation::until_interrupted(prepared.send()).await else {
+                return Err(operation::cancel_with(cancellation).await);
+            };
+            return self.wait_until_reached(context, &sent?).await;
         }
         if !self.watch {
             return attached::run(&self, context).await;

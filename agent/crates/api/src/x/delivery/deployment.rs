@@ -63,20 +63,6 @@ fn deliveries(
     by_image.into_values().collect()
 }
 
-/// Returns whether a service gets an image that its current version does not have.
-fn has_new_image(state: &State, stack: &Stack, pins: &BTreeMap<String, ImagePin>) -> bool {
-    stack.services.iter().any(|(name, spec)| {
-        let deployed = state.service_named(&stack.name, name);
-        let is_deployed = |pin: &ImagePin| {
-            deployed.is_some_and(|it| it.spec.container.pins().any(|known| known.is_same(pin)))
-        };
-        images_of(name, &spec.container)
-            .iter()
-            .filter_map(|(key, _)| pins.get(key))
-            .any(|pin| !is_deployed(pin))
-    })
-}
-
 /// Brings new images to all planned nodes at once. Returns a warning for each failure that is tolerated.
 ///
 /// # Errors
@@ -89,7 +75,7 @@ pub(in crate::x) async fn prefetch(
     options: &DeployOptions,
 ) -> Result<Vec<String>, EngineError> {
     let state = context.state();
-    if state.nodes.len() < 2 || !has_new_image(&state, stack, &options.pins) {
+    if state.nodes.len() < 2 {
         return Ok(Vec::new());
     }
     let inputs = (state.clone(), stack.clone(), options.clone());

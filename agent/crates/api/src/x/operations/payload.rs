@@ -68,6 +68,8 @@ impl Payload {
             }
             // Its moves have the data.
             Goal::Drain { .. } => {}
+            // It holds no container, and has a step of its own.
+            Goal::Deploy { .. } => {}
         }
         let mut fetched = Vec::new();
         for (node, sources) in downloads {

@@ -14,6 +14,7 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 use wharfie_model::operation::{Failure, Goal, Operation, OperationId, Stage};
 
+use super::deployment;
 use super::payload::Payload;
 use crate::Context;
 use crate::docker::lifecycle::wait_for_state;
@@ -72,8 +73,8 @@ async fn work(context: &Arc<Context>, id: OperationId, is_inherited: bool) {
         // Closing the connections makes the nodes delete what they have prepared.
         payload.take_if(|_| !operation.is_active());
         // A leader or a node has just gone away, and may be back in a moment.
-        let may_retry =
-            step == Step::Prepare && (is_inherited || operation.stage != Stage::Preparing);
+        let may_retry = matches!(step, Step::Prepare | Step::Stage)
+            && (is_inherited || operation.stage != Stage::Preparing);
         let is_failing = matches!(step, Step::Report(Event::Failed(_)));
         let is_overtaken = wait_for_state(context, |state| {
             let is_current = state.operation(id).is_some_and(|now| {
@@ -114,6 +115,13 @@ async fn take(
             retry(|| context.manager.read_index()).await?;
             *payload = Some(Box::pin(Payload::prepare(context, goal)).await?);
             return Ok(());
+        }
+        Step::Stage => {
+            retry(|| context.manager.read_index()).await?;
+            let Some(request) = goal.pending_deployment() else {
+                return Ok(());
+            };
+            deployment::stage(context, request).await?
         }
         Step::Wait | Step::Settle => return wait(context, operation, &step).await,
         Step::Stop => {

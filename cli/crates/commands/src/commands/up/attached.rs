@@ -579,10 +579,16 @@ async fn send(
     prepared: PreparedDeployment,
     interrupts: &mut Interrupts,
 ) -> Result<Deployment, CliError> {
+    let (mut cancellation, mut has_asked) = (std::pin::pin!(prepared.cancellation()), false);
     let mut sending = std::pin::pin!(prepared.send());
     loop {
         tokio::select! {
-            deployment = &mut sending => return deployment,
+            deployment = &mut sending => return match deployment {
+                Err(_) if interrupts.is_pending => Err(CliError::silent(INTERRUPTED)),
+                result => result,
+            },
+            // If it comes too late or fails, the response arrives as usual.
+            _ = &mut cancellation, if interrupts.is_pending && !has_asked => has_asked = true,
             () = interrupts.next() => {
                 if interrupts.is_pending {
                     return Err(CliError::silent(INTERRUPTED));

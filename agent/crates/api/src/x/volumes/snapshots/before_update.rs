@@ -4,13 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use scheduler::backups::before_update::{self, RollbackTarget};
-use scheduler::control_plane::command::{Command, DeployOptions};
+use scheduler::control_plane::command::DeployOptions;
 use scheduler::reconcile::volume_copies;
-use tracing::warn;
 use wharfie_api_types::x::snapshot::{
     DataRollback, DataRollbackRequest, Destination, RestoredVolume,
 };
-use wharfie_distribution::follow::Deployer;
 use wharfie_model::backup::LocalSnapshot;
 use wharfie_model::operation::Goal;
 use wharfie_model::stack::Stack;
@@ -18,32 +16,10 @@ use wharfie_model::stack::Stack;
 use super::{node_name, refusal, take};
 use crate::error::EngineError;
 use crate::typed::JsonRequest;
-use crate::x::delivery::{deployment, rollback};
+use crate::x::delivery::rollback;
 use crate::x::deploy::user_of;
 use crate::x::operations;
 use crate::{Context, proxy};
-
-/// Returns the way in which a followed image is deployed.
-pub fn deployer(context: Arc<Context>) -> Deployer {
-    Box::new(move |stack, mut options| {
-        let context = context.clone();
-        let deployed = async move {
-            for warning in Box::pin(deployment::prefetch(&context, &stack, &options)).await? {
-                warn!(stack = stack.name, "{warning}");
-            }
-            // Only a user may supersede it. The image is tried again after the interval.
-            if let Some(rollback) = scheduler::operations::on_stack(&context.state(), &stack.name) {
-                return Err(EngineError::Conflict(format!(
-                    "{} is unfinished",
-                    rollback.goal
-                )));
-            }
-            options.snapshots = take(&context, &stack, &options).await?;
-            context.command(Command::Deploy { stack, options }).await
-        };
-        Box::pin(async { deployed.await.map(drop).map_err(|error| error.to_string()) })
-    })
-}
 
 /// Takes the snapshots that a deployment needs.
 pub(in crate::x) async fn take(
