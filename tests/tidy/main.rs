@@ -7,6 +7,7 @@ mod guarantees;
 mod imports;
 mod messages;
 mod task_writers;
+mod word_limits;
 
 use std::fs;
 use std::path::{Path, PathBuf};
