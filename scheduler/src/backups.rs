@@ -20,6 +20,7 @@ use wharfie_model::volume::Volume;
 use wharfie_syntax::value::format_duration;
 
 use crate::assignment::spec_of;
+use crate::operations::backup;
 use crate::reconcile::data::{awaited, outside_snapshots};
 use crate::reconcile::{own_volumes, slot, volume_copies};
 use crate::state::State;
@@ -89,7 +90,7 @@ pub fn writers(state: &State, volume: &str) -> Vec<Arc<Task>> {
     users
 }
 
-/// Returns the volumes of each snapshot that is due.
+/// Returns the volumes of each snapshot that is due, and has not begun.
 pub fn due_snapshots(state: &State, now: Timestamp) -> Vec<Vec<String>> {
     let due = state
         .volumes
@@ -100,7 +101,9 @@ pub fn due_snapshots(state: &State, now: Timestamp) -> Vec<Vec<String>> {
     if due.is_empty() || awaited::node(state).is_some() {
         return Vec::new();
     }
-    groups(state, &due)
+    let mut groups = groups(state, &due);
+    groups.retain(|group| !backup::unfinished(state).any(|(_, begun)| begun.has_any(group)));
+    groups
 }
 
 fn is_due(state: &State, volume: &Volume, now: Timestamp) -> bool {

@@ -955,6 +955,7 @@ fn dispatch(draft: &mut Draft<'_>, command: Command) -> Result<Reply, CommandErr
         Command::AdoptData { name, node } => data::adopt(draft, &name, &node),
         Command::StartOperation { goal } => operation::start(draft, goal),
         Command::AdvanceOperation { id, event } => operation::advance(draft, id, event),
+        Command::CancelBackups { volumes } => operation::backup::cancel(draft, &volumes),
         Command::CancelDrain { node } => operation::cancel_drain(draft, &node),
         Command::CancelOperations { volumes } => operation::cancel(draft, &volumes),
         Command::SetPlugin {

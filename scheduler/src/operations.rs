@@ -7,6 +7,7 @@
 //! Prepared data belongs to the worker's connections, and is lost with them. A new leader therefore prepares again,
 //! whatever the stage, while the containers stay held.
 
+pub mod backup;
 pub(crate) mod drain;
 pub mod moves;
 
@@ -14,6 +15,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use wharfie_model::backup::Snapshot;
 use wharfie_model::id::{ContainerId, NodeId};
 use wharfie_model::node::{Availability, Node, NodeState};
 use wharfie_model::operation::{Failure, Goal, Interrupted, Operation, Stage};
@@ -39,6 +41,8 @@ pub enum Step {
     Transfer,
     /// Waits for the containers, pauses those that were paused, and reports [`Event::Resumed`].
     Resume,
+    /// Takes the snapshot of a backup, and reports [`Event::BackedUp`].
+    Snapshot,
     Done,
 }
 
@@ -51,6 +55,7 @@ pub enum Event {
     Stopped,
     Transferred,
     Resumed,
+    BackedUp(Snapshot),
     /// A drain can begin its next move, or has none left. The leader decides that again.
     Unblocked,
     Failed(Failure),
@@ -60,6 +65,9 @@ pub enum Event {
 pub fn next(state: &State, operation: &Operation, is_prepared: bool) -> Step {
     if let Some(failure) = failure(state, operation).filter(|_| operation.is_under_way()) {
         return Step::Report(Event::Failed(failure));
+    }
+    if let Some(backup) = operation.goal.backup().filter(|_| operation.is_active()) {
+        return backup::next(state, operation.id, backup);
     }
     let drained = operation
         .goal
@@ -101,6 +109,9 @@ pub fn failure(state: &State, operation: &Operation) -> Option<Failure> {
         return None;
     }
     let goal = &operation.goal;
+    if let Some(backup) = goal.backup() {
+        return backup::failure(state, backup);
+    }
     let of_node = goal
         .nodes()
         .into_iter()
@@ -154,7 +165,7 @@ pub fn active(state: &State) -> impl Iterator<Item = &Arc<Operation>> {
     state.operations.iter().filter(|row| row.is_active())
 }
 
-/// Returns the active operations on any of these volumes.
+/// Returns the active operations that move or replace any of these volumes.
 pub fn claiming(state: &State, volumes: &[String]) -> Vec<Arc<Operation>> {
     let claims = |row: &&Arc<Operation>| {
         let own = row.goal.destinations();
@@ -211,7 +222,7 @@ pub(crate) fn one_offs(state: &State, goal: &Goal) -> Vec<Arc<Task>> {
 pub fn affected(state: &State, goal: &Goal) -> Vec<Arc<Task>> {
     let of_volumes = goal.destinations().into_keys().flat_map(|name| match goal {
         Goal::Move { to, .. } => volume_copies::moving(state, name, to),
-        Goal::Restore { .. } | Goal::Rollback { .. } | Goal::Drain { .. } => {
+        Goal::Restore { .. } | Goal::Rollback { .. } | Goal::Drain { .. } | Goal::Backup(_) => {
             volume_copies::users(state, name)
         }
     });

@@ -551,10 +551,14 @@ impl State {
         let rows = Arc::make_mut(&mut self.operations);
         rows.retain(|other| other.id != row.id);
         rows.push(row.clone());
+        // Each kind has its own limit, so that scheduled backups do not displace the results of commands.
+        let kind = std::mem::discriminant(&row.goal);
         // The highest number stays, because the next one follows from it.
         let last = rows.iter().map(|other| other.id).max();
         let is_spare = |other: &Arc<Operation>| {
-            matches!(other.stage, Stage::Ended(_)) && Some(other.id) != last
+            matches!(other.stage, Stage::Ended(_))
+                && Some(other.id) != last
+                && std::mem::discriminant(&other.goal) == kind
         };
         if rows.iter().filter(|other| is_spare(other)).count() > MAX_ENDED_OPERATIONS
             && let Some(oldest) = rows.iter().position(is_spare)

@@ -4,12 +4,13 @@ mod choice;
 mod confinement;
 
 use std::fs;
+use std::process::Stdio;
 
 use wharfie_sys::formats::Program;
 
 use crate::support::cluster::Cluster;
 use crate::support::storage::Storage;
-use crate::support::{Host, eventually};
+use crate::support::{Host, binary, eventually};
 
 /// Appends each line first to one volume, then to the other.
 const FILE: &str = r#"
@@ -563,5 +564,48 @@ fn the_advice_for_a_lost_bind_mount_brings_its_service_back() {
         host.wharfie(step).succeeds();
     }
     wait_for(host, WORD, "saved");
+    host.wharfie("-p app down -v").succeeds();
+}
+
+#[test]
+fn a_snapshot_outlives_its_client_and_its_node_unless_it_is_interrupted() {
+    let (storage, mut host) = (Storage::new(), Host::new());
+    storage.set_repository(&host).succeeds();
+    let hook = "backup: {before: [sh, -c, 'touch /tmp/begun; while test -e /tmp/slow; do usleep 50000; done']}";
+    host.compose("app", &FILE.replace("on_node_loss: wait", hook), "up -d")
+        .succeeds();
+    wait_for(&host, "volume ls", " ago");
+    let count = |host: &Host| {
+        let ids = host.wharfie("volume snapshots -q app_data").succeeds();
+        ids.stdout.lines().count()
+    };
+    for signal in ["INT", "KILL"] {
+        host.exec("app", "db", "rm -f /tmp/begun; touch /tmp/slow")
+            .succeeds();
+        let mut command = host.command(binary());
+        command.args(["volume", "snapshot", "app_data"]);
+        let client = command.stderr(Stdio::piped()).spawn().unwrap();
+        wait_for(&host, "-p app exec -T db ls /tmp", "begun");
+        // The process itself is `timeout`, which would pass SIGINT on twice, and SIGKILL not at all.
+        host.shell(&format!("pkill -{signal} -P {}", client.id()))
+            .succeeds();
+        let notes = String::from_utf8(client.wait_with_output().unwrap().stderr).unwrap();
+        let is_canceled = notes.contains("Canceled the backup of app_data, app_log");
+        assert_eq!(is_canceled, signal == "INT", "{notes}");
+        if is_canceled {
+            host.exec("app", "db", "rm /tmp/slow").succeeds();
+            // It waits for what the node had begun.
+            host.wharfie("volume snapshot app_data").succeeds();
+        }
+        assert_eq!(count(&host), 2);
+    }
+    host.kill_agent();
+    host.start_agent();
+    host.exec("app", "db", "rm /tmp/slow").succeeds();
+    eventually("the snapshot is taken", || {
+        let found = count(&host);
+        (found == 3).then_some(()).ok_or(found.to_string())
+    });
+    host.wharfie("volume ls").never_says("failed");
     host.wharfie("-p app down -v").succeeds();
 }

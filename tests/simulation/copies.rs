@@ -138,7 +138,7 @@ fn work(world: &mut World, state: &State, operation: &Operation) -> Option<Event
             worker.is_prepared = true;
             None
         }
-        Step::Wait | Step::Settle => None,
+        Step::Wait | Step::Settle | Step::Snapshot => None,
         Step::Stop => Some(Event::Prepared(BTreeMap::new())),
         Step::Report(event) => Some(event),
         Step::Transfer => transfer(world, state, &operation.goal).map(|()| Event::Transferred),

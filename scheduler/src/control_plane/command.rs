@@ -219,7 +219,7 @@ pub enum Command {
         name: String,
         node: NodeId,
     },
-    /// `volume move`, `volume restore` from the repository, and `rollback --with-data`.
+    /// Begins an operation, such as `volume move` or `volume snapshot`.
     StartOperation {
         goal: Goal,
     },
@@ -230,6 +230,10 @@ pub enum Command {
     },
     /// Ctrl-C: cancels the operations on any of these volumes.
     CancelOperations {
+        volumes: Vec<String>,
+    },
+    /// Ctrl-C: cancels the backups that users have begun for any of these volumes. An empty list means all volumes.
+    CancelBackups {
         volumes: Vec<String>,
     },
     /// Cancels the drain that moves this node's volumes.

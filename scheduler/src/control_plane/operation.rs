@@ -3,6 +3,7 @@
 //! An operation holds its containers with a [copy](volume_copy) that has no lease. Everything that its success changes is
 //! part of one command: the volumes, the history, and for a rollback the definitions.
 
+pub(super) mod backup;
 mod drain;
 mod rollback;
 
@@ -50,6 +51,7 @@ fn begin(draft: &mut Draft<'_>, goal: Goal) -> Result<OperationId, CommandError>
         interrupted: BTreeMap::new(),
         services: [].into(),
         drain: DrainProgress::default(),
+        snapshot: None,
     };
     if let Some(node) = operation.goal.drained_node().cloned() {
         drain::pause(draft, &mut operation, &node)?;
@@ -64,15 +66,15 @@ fn begin(draft: &mut Draft<'_>, goal: Goal) -> Result<OperationId, CommandError>
     Ok(id)
 }
 
-/// Another user may repeat a rollback, and a node may get another name.
+/// Another user may repeat a rollback, and a node may get another name. Each backup takes a snapshot of its own.
 fn is_same(one: &Goal, other: &Goal) -> bool {
     let target = |goal: &Goal| match goal {
         Goal::Rollback {
             stack, deployment, ..
         } => Some((stack.clone(), *deployment)),
-        Goal::Move { .. } | Goal::Restore { .. } | Goal::Drain { .. } => None,
+        Goal::Move { .. } | Goal::Restore { .. } | Goal::Drain { .. } | Goal::Backup(_) => None,
     };
-    one == other
+    one == other && one.backup().is_none()
         || target(one).is_some() && target(one) == target(other)
         || one.drained_node().is_some() && one.drained_node() == other.drained_node()
 }
@@ -136,6 +138,9 @@ pub(super) fn advance(
                 drain::proceed(draft, operation, &node)?;
             }
         }
+        (Event::BackedUp(snapshot), Stage::Preparing) => {
+            backup::succeed(draft, operation, snapshot)
+        }
         (Event::Transferred, Stage::Transferring) => finish(draft, operation)?,
         (Event::Resumed, Stage::Resuming(outcome)) => {
             operation.interrupted.clear();
@@ -149,6 +154,7 @@ pub(super) fn advance(
             | Event::Stopped
             | Event::Transferred
             | Event::Resumed
+            | Event::BackedUp(_)
             | Event::Unblocked
             | Event::Failed(_),
             _,
@@ -173,7 +179,10 @@ pub(super) fn after_command(draft: &mut Draft<'_>, before: &State) -> Result<(),
         if operation.stage != Stage::Preparing && one_offs(draft.state()) > one_offs(before) {
             return Err(refusal(&operation));
         }
-        if operation.goal.stack().is_some_and(has_changed) {
+        let is_superseded = |planned| backup::is_superseded(before, draft.state(), planned);
+        if operation.goal.stack().is_some_and(has_changed)
+            || operation.goal.backup().is_some_and(is_superseded)
+        {
             give_way(draft, &operation, Outcome::Superseded)?;
         } else if (operations::has_lost_copy(draft.state(), &operation)
             || operations::closed_destination(draft.state(), &operation).is_some())
@@ -219,6 +228,7 @@ fn stop(draft: &mut Draft<'_>, mut operation: Operation) -> Result<(), CommandEr
             snapshots,
             ..
         } => operation.services = rollback::check(draft.state(), stack, *deployment, snapshots)?,
+        Goal::Backup(planned) => return backup::admit(draft.state(), planned),
         // Its moves hold the containers.
         Goal::Drain { .. } => return Ok(()),
     }
@@ -287,7 +297,7 @@ fn finish(draft: &mut Draft<'_>, mut operation: Operation) -> Result<(), Command
             // The earlier version starts afresh.
             operation.interrupted.clear();
         }
-        Goal::Drain { .. } => {}
+        Goal::Drain { .. } | Goal::Backup(_) => {}
     }
     conclude(draft, operation, outcome);
     Ok(())
@@ -372,6 +382,11 @@ fn fail(
         Goal::Restore { .. } if operation.is_replacing_data() => {
             failure.hint =
                 Some("The data may have been replaced already. Repeat the restore.".into());
+        }
+        Goal::Backup(planned) => {
+            let outcome = backup::fail(draft, planned, failure);
+            conclude(draft, operation.clone(), outcome);
+            return Ok(());
         }
         Goal::Rollback { .. } | Goal::Restore { .. } | Goal::Move { .. } | Goal::Drain { .. } => {}
     }

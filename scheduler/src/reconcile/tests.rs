@@ -1,6 +1,7 @@
 //! Tests container placement, and how containers move when nodes change.
 
 mod autoscale;
+mod backup_operations;
 mod backups;
 mod canaries;
 mod colocation;

@@ -1,5 +1,4 @@
-//! Waits for a move, a restore, a drain or a rollback of data. The cluster completes it even if the client goes away, so Ctrl-C
-//! has to cancel it.
+//! Waits for an operation on data. The cluster completes it even if the client goes away, so Ctrl-C has to cancel it.
 
 use hyper::Method;
 use wharfie_client::{ApiError, Client};

@@ -225,6 +225,39 @@ pub struct Snapshot {
     pub sizes: BTreeMap<String, u64>,
 }
 
+/// A snapshot of volumes that is to be taken.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeBackup {
+    /// The ID of the repository.
+    pub repository: String,
+    /// The series of each volume.
+    pub contents: BTreeMap<String, Timestamp>,
+    /// The node that has the volumes.
+    pub node: NodeId,
+    pub trigger: BackupTrigger,
+}
+
+impl VolumeBackup {
+    pub fn volumes(&self) -> Vec<String> {
+        self.contents.keys().cloned().collect()
+    }
+
+    /// Returns whether the backup has any of these volumes.
+    pub fn has_any<'a>(&self, volumes: impl IntoIterator<Item = &'a String>) -> bool {
+        let mut volumes = volumes.into_iter();
+        volumes.any(|name| self.contents.contains_key(name))
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum BackupTrigger {
+    /// `volume snapshot`
+    User,
+    /// [`BackupPolicy::every`]
+    Schedule,
+}
+
 /// All snapshots in a repository.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -1,4 +1,4 @@
-//! An operation: a move, a restore or a rollback of data, or a drain with volumes, which the leader carries out in stages.
+//! An operation: work that the leader carries out in stages, such as a move or a backup of volumes.
 //!
 //! ```text
 //!                            Stalled
@@ -15,7 +15,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::backup::{LocalSnapshot, SnapshotMark};
+use super::backup::{LocalSnapshot, Snapshot, SnapshotMark, VolumeBackup};
 use super::id::{ContainerId, NodeId, TaskId};
 
 /// Operations are numbered in the order in which they begin.
@@ -44,6 +44,9 @@ pub struct Operation {
     pub services: BTreeSet<String>,
     #[serde(default)]
     pub drain: DrainProgress,
+    /// What a [`Goal::Backup`] has stored in the repository.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub snapshot: Option<Snapshot>,
 }
 
 impl Operation {
@@ -87,6 +90,8 @@ pub enum Goal {
         /// By the volume that gets the data.
         volumes: BTreeMap<String, VolumeRestore>,
     },
+    /// A snapshot in the backup repository. It holds no container, and is [`Stage::Preparing`] until it ends.
+    Backup(VolumeBackup),
     /// `rollback --with-data`
     Rollback {
         stack: String,
@@ -116,11 +121,11 @@ impl Goal {
             Self::Rollback { snapshots, .. } => {
                 (snapshots.iter().map(|(name, local)| (name, &local.node))).collect()
             }
-            Self::Drain { .. } => BTreeMap::new(),
+            Self::Drain { .. } | Self::Backup(_) => BTreeMap::new(),
         }
     }
 
-    /// Returns the names of the volumes.
+    /// Returns the names of the volumes that get data.
     pub fn volumes(&self) -> Vec<String> {
         self.destinations().into_keys().cloned().collect()
     }
@@ -135,10 +140,19 @@ impl Goal {
         nodes
     }
 
+    pub fn backup(&self) -> Option<&VolumeBackup> {
+        let Self::Backup(backup) = self else {
+            return None;
+        };
+        Some(backup)
+    }
+
     pub fn drained_node(&self) -> Option<&NodeId> {
         match self {
             Self::Drain { node, .. } => Some(node),
-            Self::Move { .. } | Self::Restore { .. } | Self::Rollback { .. } => None,
+            Self::Move { .. } | Self::Restore { .. } | Self::Rollback { .. } | Self::Backup(_) => {
+                None
+            }
         }
     }
 
@@ -146,7 +160,7 @@ impl Goal {
     pub fn stack(&self) -> Option<&str> {
         match self {
             Self::Rollback { stack, .. } => Some(stack),
-            Self::Move { .. } | Self::Restore { .. } | Self::Drain { .. } => None,
+            Self::Move { .. } | Self::Restore { .. } | Self::Drain { .. } | Self::Backup(_) => None,
         }
     }
 }
@@ -163,6 +177,7 @@ impl fmt::Display for Goal {
         match self {
             Self::Move { .. } => write!(f, "the move of {noun} {}", volumes.join(", ")),
             Self::Restore { .. } => write!(f, "the restore of {noun} {}", volumes.join(", ")),
+            Self::Backup(backup) => write!(f, "the backup of {}", backup.volumes().join(", ")),
             Self::Rollback { stack, .. } => {
                 write!(f, "the rollback of project {stack} with its data")
             }

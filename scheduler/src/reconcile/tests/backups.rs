@@ -31,7 +31,7 @@ use crate::{alerts, plan, why};
 
 const HOUR: Duration = Duration::from_hours(1);
 
-fn with_repository(nodes: &str) -> Fleet {
+pub(super) fn with_repository(nodes: &str) -> Fleet {
     let secret = || Secret::new("secret");
     let access = RepositoryAccess {
         location: secret(),
@@ -52,7 +52,7 @@ fn with_repository(nodes: &str) -> Fleet {
 }
 
 /// Returns a stack whose service `db` mounts the volume `shop_data` at `/data`.
-fn file(
+pub(super) fn file(
     name: &str,
     image: &str,
     policy: Option<NodeLossPolicy>,
@@ -67,7 +67,7 @@ fn file(
     file
 }
 
-fn hourly(volume: &mut VolumeSpec) {
+pub(super) fn hourly(volume: &mut VolumeSpec) {
     volume.backup = Some(Box::new(BackupPolicy {
         every: HOUR,
         ..BackupPolicy::default()
@@ -75,7 +75,7 @@ fn hourly(volume: &mut VolumeSpec) {
 }
 
 /// Deploys with an image that has these `VOLUME` instructions.
-fn up(fleet: &mut Fleet, stack: Stack, volumes: &[&str]) -> Result<(), CommandError> {
+pub(super) fn up(fleet: &mut Fleet, stack: Stack, volumes: &[&str]) -> Result<(), CommandError> {
     let pin = ImagePin {
         volumes: volumes.iter().map(ToString::to_string).collect(),
         ..ImagePin::new(volumes.concat(), None)

@@ -23,19 +23,19 @@ pub(super) fn start(fleet: &mut Fleet, goal: Goal) -> Result<OperationId, Comman
     Ok(operations::active(&fleet.state).last().unwrap().id)
 }
 
-fn stage(fleet: &Fleet, id: OperationId) -> Stage {
+pub(super) fn stage(fleet: &Fleet, id: OperationId) -> Stage {
     fleet.state.operation(id).unwrap().stage.clone()
 }
 
 /// Takes the steps of a worker whose transfers succeed, up to a stage.
-fn work_until(fleet: &mut Fleet, id: OperationId, is_there: impl Fn(&Stage) -> bool) {
+pub(super) fn work_until(fleet: &mut Fleet, id: OperationId, is_there: impl Fn(&Stage) -> bool) {
     for _ in 0..20 {
         if is_there(&stage(fleet, id)) {
             return;
         }
         fleet.settle();
         let event = match operations::next(&fleet.state, fleet.state.operation(id).unwrap(), true) {
-            Step::Prepare | Step::Wait | Step::Settle | Step::Done => continue,
+            Step::Prepare | Step::Wait | Step::Settle | Step::Snapshot | Step::Done => continue,
             Step::Stop => Event::Prepared([].into()),
             Step::Report(event) => event,
             Step::Transfer => Event::Transferred,
@@ -58,7 +58,7 @@ pub(super) fn complete(fleet: &mut Fleet, id: OperationId) -> Outcome {
     }
 }
 
-fn move_to(from: &str, to: &str) -> Goal {
+pub(super) fn move_to(from: &str, to: &str) -> Goal {
     Goal::Move {
         sources: [(VOLUME.to_owned(), NodeId::new(from))].into(),
         to: NodeId::new(to),

@@ -409,6 +409,10 @@ described_endpoints! {
         TakeSnapshots = POST "/x/snapshots",
             state: Lookup, node: Manager, token: Deny, session: Deny, peer: Deny,
             request: Json<Vec<String>>, response: Json<Vec<Snapshot>>;
+        /// Cancels the snapshots that users have asked for, of the given volumes or of all, and describes them.
+        CancelSnapshots = POST "/x/snapshots/cancel",
+            state: Lookup, node: Manager, token: Deny, session: Deny, peer: Deny,
+            request: Json<Vec<String>>, response: Json<Vec<String>>;
         /// Restores volumes from the backup repository.
         RestoreSnapshots = POST "/x/snapshots/restore",
             state: Lookup, node: Manager, token: Deny, session: Deny, peer: Deny,

@@ -8,13 +8,15 @@ mod trial;
 
 use std::sync::Arc;
 
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
 use scheduler::backups;
 use scheduler::control_plane::Command;
+use scheduler::operations::backup;
 use wharfie_api_types::x::snapshot::RepositoryView;
 use wharfie_cluster::identity::new_secret;
 use wharfie_model::backup::{
-    BackupStatus, Repository, RepositoryAccess, RepositoryNode, Snapshot, SnapshotList,
+    BackupStatus, BackupTrigger, Repository, RepositoryAccess, RepositoryNode, Snapshot,
+    SnapshotList,
 };
 use wharfie_model::cluster::Secret;
 use wharfie_model::node::{Node, NodeState};
@@ -22,7 +24,8 @@ use wharfie_sys::clock::wall_time;
 use wharfie_sys::time_format::rfc3339_seconds;
 
 use self::jobs::Job;
-use super::volumes::snapshots::{refusal, repository, restic, take};
+use super::operations;
+use super::volumes::snapshots::{refusal, repository, restic};
 use crate::endpoint::body::{Empty, Json};
 use crate::error::{EngineError, bad_request};
 use crate::response::ApiResult;
@@ -201,17 +204,29 @@ pub(super) async fn create(
             .filter(|it| it.spec.backup.is_some() && it.node().is_some());
         volumes.extend(all.map(|it| it.spec.name.clone()));
     }
-    volumes
-        .iter()
-        .try_for_each(|name| take::node(&state, name).map(drop))?;
-    let mut taken = Vec::new();
-    for job in Vec::from_iter(
-        backups::groups(&state, &volumes)
-            .into_iter()
-            .map(Job::Snapshot)
-            .chain(cluster),
-    ) {
+    for name in &volumes {
+        backup::node(&state, name)?;
+    }
+    let mut planned = Vec::new();
+    for group in backups::groups(&state, &volumes) {
+        let one = backup::plan(&state, &group, BackupTrigger::User)?;
+        backup::check(&state, &one)?;
+        planned.push(one);
+    }
+    drop(state);
+    // All begin at once, so that none depends on the client.
+    let results = join_all(planned.into_iter().map(|one| jobs::back_up(context, one))).await;
+    let mut taken = results.into_iter().collect::<Result<Vec<_>, _>>()?;
+    if let Some(job) = cluster {
         taken.extend(job.run(context).await?);
     }
     Ok(Json(taken))
+}
+
+/// `POST /x/snapshots/cancel`
+pub(super) async fn cancel(
+    context: &Context,
+    volumes: Vec<String>,
+) -> ApiResult<Json<Vec<String>>> {
+    operations::send_cancellation(context, Command::CancelBackups { volumes }).await
 }

@@ -82,7 +82,10 @@ pub(super) async fn cancel_drain(context: &Context, node: &Node) -> ApiResult<Js
     send_cancellation(context, Command::CancelDrain { node }).await
 }
 
-async fn send_cancellation(context: &Context, command: Command) -> ApiResult<Json<Vec<String>>> {
+pub(super) async fn send_cancellation(
+    context: &Context,
+    command: Command,
+) -> ApiResult<Json<Vec<String>>> {
     match context.command(command).await?.reply {
         Reply::OperationsCanceled { goals } => Ok(Json(goals)),
         other => Err(EngineError::Internal(format!("unexpected reply {other:?}"))),

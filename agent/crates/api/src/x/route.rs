@@ -84,6 +84,7 @@ pub(crate) async fn data(
         E::UnsetRepository => backups::unset(&context).await,
         E::ListSnapshots => backups::list(&context).await,
         E::TakeSnapshots => backups::create(&context, request.json().await?).await,
+        E::CancelSnapshots => backups::cancel(&context, request.json().await?).await,
         E::RestoreSnapshots => snapshots::restore::run(&context, request.json().await?).await.map(Json),
         E::RollBackData { name } => snapshots::before_update::restore(&context, name, request).await.map(Json),
         E::ForwardPort { id } => super::port_forward::forward(context, request, id).await,

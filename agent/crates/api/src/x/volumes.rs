@@ -7,7 +7,7 @@
 //! ```
 //!
 //! For a backup, containers go on if they can be paused, or have commands that make their files consistent.
-//! Moves and the restores of snapshots are [operations](super::operations).
+//! Moves, backups into the repository and their restores are [operations](super::operations).
 
 mod hooks;
 mod host;

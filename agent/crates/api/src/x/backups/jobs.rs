@@ -1,14 +1,17 @@
-//! The work on the backup repository. Each job records its result in the cluster's state.
+//! The work on the backup repository. Each job records its result in the cluster's state, or leaves that to its operation.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use scheduler::backups::{self, retention};
 use scheduler::control_plane::command::{BackupEvent, Command};
-use scheduler::state::State;
-use wharfie_api_types::x::snapshot::{Destination, RestoreRequest};
+use scheduler::operations::backup;
+use wharfie_api_types::x::snapshot::RestoreRequest;
 use wharfie_backup::choice;
-use wharfie_model::backup::{BackupStep, CLUSTER_STATE, Repository, Snapshot, SnapshotMark};
+use wharfie_model::backup::{
+    BackupStep, BackupTrigger, CLUSTER_STATE, Repository, Snapshot, SnapshotMark, VolumeBackup,
+};
+use wharfie_model::operation::Goal;
 use wharfie_sys::clock::wall_time;
 use wharfie_sys::tasks;
 
@@ -16,7 +19,8 @@ use super::trial::{self, as_user};
 use crate::Context;
 use crate::error::EngineError;
 use crate::x::cluster_backup::{self, BackupContents};
-use crate::x::volumes::snapshots::{node_name, repository, restic, restore, take};
+use crate::x::operations;
+use crate::x::volumes::snapshots::{node_name, repository, restic, restore};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Job {
@@ -25,12 +29,6 @@ pub(super) enum Job {
     Verify(String),
     Prune,
     Failover(Vec<String>),
-}
-
-enum Outcome {
-    Taken(Snapshot),
-    Event(BackupEvent),
-    Recorded,
 }
 
 impl Job {
@@ -43,90 +41,64 @@ impl Job {
         context.manager.read_index().await?;
         let state = context.state();
         let repository = repository(&state)?;
-        let (step, names) = match self {
-            Self::Snapshot(names) => (BackupStep::Snapshot, names.clone()),
-            Self::SaveState => (BackupStep::Snapshot, vec![CLUSTER_STATE.to_owned()]),
-            Self::Verify(name) => (BackupStep::Verify, vec![name.clone()]),
-            Self::Prune => (BackupStep::Prune, vec![CLUSTER_STATE.to_owned()]),
-            Self::Failover(names) => (BackupStep::Restore, names.clone()),
-        };
-        let (event, result) = match self.work(context, &state, &repository).await {
-            Ok(Outcome::Taken(it)) => (
-                BackupEvent::Taken(SnapshotMark {
-                    id: it.id.clone(),
-                    at: it.at,
-                }),
-                Ok(Some(it)),
-            ),
-            Ok(Outcome::Event(event)) => (event, Ok(None)),
-            Ok(Outcome::Recorded) => return Ok(None),
-            Err(_) if let Some(name) = self.moved_volume(&state, &context.state()) => {
-                // Nothing is wrong with the backups, and the snapshot is still due.
-                let text = format!("volume {name} was moved during the snapshot: try again");
-                return Err(EngineError::Conflict(text));
+        let (cluster, mut taken) = ([CLUSTER_STATE.to_owned()], None);
+        let (step, names, result) = match self {
+            Self::Snapshot(names) => {
+                let planned = backup::plan(&state, names, BackupTrigger::Schedule)?;
+                return back_up(context, planned).await.map(Some);
             }
-            Err(error) => (BackupEvent::Failed(step, error.to_string()), Err(error)),
+            Self::SaveState => {
+                let saved = save_state(context, &repository).await.map(|snapshot| {
+                    let (id, at) = (snapshot.id.clone(), snapshot.at);
+                    taken = Some(snapshot);
+                    BackupEvent::Taken(SnapshotMark { id, at })
+                });
+                (BackupStep::Snapshot, cluster.as_slice(), saved)
+            }
+            Self::Verify(name) => {
+                let passed = trial::run(context, &state, &repository, name).await;
+                let names = std::slice::from_ref(name);
+                (BackupStep::Verify, names, passed.map(BackupEvent::Verified))
+            }
+            Self::Prune => {
+                let pruned = prune(context, &repository).await;
+                let event = pruned.map(|()| BackupEvent::Pruned);
+                (BackupStep::Prune, cluster.as_slice(), event)
+            }
+            Self::Failover(names) => {
+                let request = RestoreRequest {
+                    volumes: names.clone(),
+                    ..RestoreRequest::default()
+                };
+                let Err(error) = restore::run(context, request).await else {
+                    return Ok(None);
+                };
+                (BackupStep::Restore, names.as_slice(), Err(error))
+            }
         };
-        let contents = backups::series(&state, &names);
+        let event = match &result {
+            Ok(event) => event.clone(),
+            Err(error) => BackupEvent::Failed(step, error.to_string()),
+        };
         context
             .command(Command::RecordBackup {
                 repository: repository.id.clone(),
-                contents,
+                contents: backups::series(&state, names),
                 event,
             })
             .await?;
-        result
+        result.map(|_| taken)
     }
+}
 
-    /// Returns a volume of a snapshot that has left its node since the job began.
-    fn moved_volume(&self, before: &State, after: &State) -> Option<&String> {
-        let Self::Snapshot(names) = self else {
-            return None;
-        };
-        let node = |state: &State, name: &String| state.volumes.get(name)?.node().cloned();
-        names.iter().find(|name| {
-            node(after, name).is_some_and(|now| node(before, name).is_some_and(|was| was != now))
-        })
-    }
-
-    async fn work(
-        &self,
-        context: &Arc<Context>,
-        state: &State,
-        repository: &Repository,
-    ) -> Result<Outcome, EngineError> {
-        Ok(match self {
-            Self::Snapshot(names) => {
-                let destination = Destination::Repository {
-                    id: repository.id.clone(),
-                    access: repository.access.clone(),
-                    cluster: repository.cluster(),
-                    parent: parent(state, names),
-                };
-                Outcome::Taken(take::run(context, state, names, destination).await?)
-            }
-            Self::SaveState => Outcome::Taken(save_state(context, repository).await?),
-            Self::Verify(name) => {
-                let passed = trial::run(context, state, repository, name).await?;
-                Outcome::Event(BackupEvent::Verified(passed))
-            }
-            Self::Prune => {
-                prune(context, repository).await?;
-                Outcome::Event(BackupEvent::Pruned)
-            }
-            Self::Failover(names) => {
-                restore::run(
-                    context,
-                    RestoreRequest {
-                        volumes: names.clone(),
-                        ..RestoreRequest::default()
-                    },
-                )
-                .await?;
-                Outcome::Recorded
-            }
-        })
-    }
+/// Begins a backup operation, and returns the snapshot that it has stored.
+pub(super) async fn back_up(
+    context: &Context,
+    planned: VolumeBackup,
+) -> Result<Snapshot, EngineError> {
+    let (row, _) = operations::run(context, Goal::Backup(planned)).await?;
+    let snapshot = row.snapshot.clone();
+    snapshot.ok_or_else(|| EngineError::Internal(format!("{} has no snapshot", row.goal)))
 }
 
 async fn save_state(
@@ -148,19 +120,6 @@ async fn save_state(
     // The file is useless unless its passphrase also opens the repository.
     let restic = restic(context, &repository.user_access())?;
     (restic.back_up_state(snapshot, &sealed).await).map_err(as_user)
-}
-
-/// Returns the snapshot with which restic compares the files, unless its data may be damaged.
-fn parent(state: &State, names: &[String]) -> Option<String> {
-    let statuses = Vec::from_iter(
-        names
-            .iter()
-            .filter_map(|name| Some(state.volumes.get(name)?.backup_status())),
-    );
-    if (statuses.iter()).any(|it| it.errors.contains_key(&BackupStep::Verify)) {
-        return None;
-    }
-    statuses.into_iter().find_map(|it| Some(it.latest?.id))
 }
 
 /// Deletes the expired snapshots, and then their data. This also shows within an hour if the user could no longer

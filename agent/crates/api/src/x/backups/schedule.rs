@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use scheduler::backups::{self, failover};
+use scheduler::operations::backup;
 use scheduler::state::State;
 use tokio::time::{Instant, sleep};
 use wharfie_model::backup::{BackupPolicy, Repository};
@@ -51,7 +52,7 @@ pub async fn run_snapshots(context: Arc<Context>) {
     }
 }
 
-/// Returns, and cancels its jobs, when the leader or the repository changes.
+/// Returns, and cancels its jobs, when the leader or the repository changes. The operations that they have begun go on.
 async fn lead(context: &Arc<Context>) {
     let settings = |it: &Repository| (it.access.clone(), it.passphrase.clone());
     let initial = context.state().repository.as_deref().map(settings);
@@ -107,7 +108,9 @@ impl Schedule {
         let now = wall_time();
         let mut due = Vec::from_iter(failover::due(state).into_iter().map(Job::Failover));
         if self.wants_prune(state) {
-            due.extend((due.is_empty() && self.running.is_empty()).then_some(Job::Prune));
+            // A user or an earlier leader may have begun a backup.
+            let is_idle = self.running.is_empty() && backup::unfinished(state).next().is_none();
+            due.extend((due.is_empty() && is_idle).then_some(Job::Prune));
         } else if !self.running.contains(&Job::Prune) {
             due.extend(
                 backups::due_snapshots(state, now)

@@ -68,6 +68,8 @@ impl Payload {
             }
             // Its moves have the data.
             Goal::Drain { .. } => {}
+            // Nothing is brought to a node.
+            Goal::Backup(_) => {}
         }
         let mut fetched = Vec::new();
         for (node, sources) in downloads {

@@ -12,12 +12,14 @@ use scheduler::operations::{self, Event, Step};
 use scheduler::state::State;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
+use wharfie_model::backup::VolumeBackup;
 use wharfie_model::operation::{Failure, Goal, Operation, OperationId, Stage};
 
 use super::payload::Payload;
 use crate::Context;
 use crate::docker::lifecycle::wait_for_state;
 use crate::error::EngineError;
+use crate::x::volumes::snapshots::take::into_repository;
 use crate::x::volumes::users::{self, VolumeUsers};
 
 const RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -72,8 +74,8 @@ async fn work(context: &Arc<Context>, id: OperationId, is_inherited: bool) {
         // Closing the connections makes the nodes delete what they have prepared.
         payload.take_if(|_| !operation.is_active());
         // A leader or a node has just gone away, and may be back in a moment.
-        let may_retry =
-            step == Step::Prepare && (is_inherited || operation.stage != Stage::Preparing);
+        let may_retry = matches!(step, Step::Prepare | Step::Snapshot)
+            && (is_inherited || operation.stage != Stage::Preparing);
         let is_failing = matches!(step, Step::Report(Event::Failed(_)));
         let is_overtaken = wait_for_state(context, |state| {
             let is_current = state.operation(id).is_some_and(|now| {
@@ -143,6 +145,11 @@ async fn take(
         Step::Resume => {
             users::resume(context, &goal.volumes(), &operation.interrupted).await;
             Event::Resumed
+        }
+        Step::Snapshot => {
+            retry(|| context.manager.read_index()).await?;
+            let volumes = goal.backup().map(VolumeBackup::volumes).unwrap_or_default();
+            Event::BackedUp(Box::pin(into_repository(context, &volumes)).await?)
         }
         Step::Done => return Ok(()),
     };

@@ -16,8 +16,8 @@ use wharfie_sys::time_format::{rfc3339, rfc3339_seconds, unix_seconds};
 use crate::backup::RunningBefore;
 use crate::commands::{CommandResult, prune};
 use crate::error::CliError;
+use crate::operation;
 use crate::project::Context;
-use crate::{deploy, operation};
 
 /// Take snapshots now, and store them in the backup repository
 #[derive(Debug, clap::Args)]
@@ -29,9 +29,12 @@ pub(super) struct TakeArgs {
 impl TakeArgs {
     pub(super) async fn run(self, context: &Context) -> CommandResult {
         let client = context.client().await?;
-        let taken: Vec<Snapshot> =
-            deploy::cancellable(client.send_json(Method::POST, "/x/snapshots", &self.volumes))
-                .await?;
+        let request = client.send_json(Method::POST, "/x/snapshots", &self.volumes);
+        let Some(result) = operation::until_interrupted(request).await else {
+            let cancel = client.send_json(Method::POST, "/x/snapshots/cancel", &self.volumes);
+            return Err(operation::cancel_with(cancel).await);
+        };
+        let taken: Vec<Snapshot> = result.map_err(operation::explain)?;
         taken.iter().for_each(|it| output::line(&it.id));
         Ok(ExitCode::SUCCESS)
     }

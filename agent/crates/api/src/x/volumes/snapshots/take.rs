@@ -5,29 +5,37 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use scheduler::backups;
+use scheduler::operations::backup;
 use scheduler::state::State;
 use wharfie_api_types::x::snapshot::{Destination, TakeRequest, Taken};
-use wharfie_model::backup::{BackupPolicy, Snapshot};
+use wharfie_model::backup::{BackupPolicy, BackupStep, Snapshot};
 use wharfie_model::id::NodeId;
 use wharfie_sys::clock::wall_time;
 
-use super::super::{check_single_copy, home, hooks_of, running_users};
+use super::super::{hooks_of, running_users};
 use super::{capture, node_name, repository, restic};
 use crate::error::{EngineError, bad_request};
 use crate::{Context, proxy};
 
 /// Returns the node that can take a snapshot of a volume.
 pub(in crate::x) fn node<'a>(state: &'a State, name: &str) -> Result<&'a NodeId, EngineError> {
-    check_single_copy(state, name)?;
-    let reason = match state.volumes.get(name) {
-        Some(it) if it.spec.is_shared() => "is shared: use the snapshots of the storage system",
-        Some(it) if it.spec.is_in_memory() => "is in memory",
-        Some(it) if it.copy.as_ref().is_some_and(|it| it.to.is_some()) => {
-            "is being moved or restored"
-        }
-        _ => return home(state, name),
+    Ok(backup::node(state, name)?)
+}
+
+/// Takes the snapshot of a backup operation.
+pub(in crate::x) async fn into_repository(
+    context: &Arc<Context>,
+    names: &[String],
+) -> Result<Snapshot, EngineError> {
+    let state = context.state();
+    let repository = repository(&state)?;
+    let destination = Destination::Repository {
+        id: repository.id.clone(),
+        access: repository.access.clone(),
+        cluster: repository.cluster(),
+        parent: parent(&state, names),
     };
-    Err(EngineError::Conflict(format!("volume {name} {reason}")))
+    run(context, &state, names, destination).await
 }
 
 /// Takes one snapshot of volumes that are on the same node.
@@ -77,6 +85,19 @@ pub(in crate::x) async fn run(
             },
         )),
     }
+}
+
+/// Returns the snapshot with which restic compares the files, unless its data may be damaged.
+fn parent(state: &State, names: &[String]) -> Option<String> {
+    let statuses = Vec::from_iter(
+        names
+            .iter()
+            .filter_map(|name| Some(state.volumes.get(name)?.backup_status())),
+    );
+    if (statuses.iter()).any(|it| it.errors.contains_key(&BackupStep::Verify)) {
+        return None;
+    }
+    statuses.into_iter().find_map(|it| Some(it.latest?.id))
 }
 
 /// Deletes an incomplete snapshot, which must not pass for a backup.
