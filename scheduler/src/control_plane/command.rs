@@ -471,6 +471,13 @@ pub enum CopyStep {
         /// The destination node; `None` for a backup.
         to: Option<NodeId>,
     },
+    /// Begins a backup of this volume and of others, unless it is not their
+    /// [turn](crate::reconcile::disruption::turn_of_backup).
+    BeginBackup {
+        others: Vec<String>,
+        /// Whether it has waited long enough for a replica that is starting.
+        is_overdue: bool,
+    },
     /// Renews the lease. Must be repeated within
     /// [`COPY_LEASE`](crate::reconcile::volume_copies::COPY_LEASE), or the copy fails.
     Renew,

@@ -14,6 +14,7 @@ use super::command::{CopyStep, Reply};
 use super::error::CommandError;
 use super::resource;
 use crate::backups::failover;
+use crate::reconcile::disruption::Turn;
 use crate::reconcile::{data, disruption, volume_copies};
 use crate::state::{Change, Draft, State};
 
@@ -27,17 +28,26 @@ pub(super) fn execute(
     let members = volume_copies::members(draft.state(), id);
     let has_begun = members.iter().any(|member| member.spec.name == name);
     let expires = Some(draft.now.plus(volume_copies::COPY_LEASE));
+    let leased = |to| VolumeCopy {
+        id: id.to_owned(),
+        to,
+        expires,
+        ..VolumeCopy::default()
+    };
     match (step, has_begun) {
-        (CopyStep::Begin { to }, false) => {
-            let copy = VolumeCopy {
-                id: id.to_owned(),
-                to,
-                expires,
-                ..VolumeCopy::default()
-            };
-            begin(draft, name, copy)?;
+        (CopyStep::Begin { to }, false) => begin(draft, name, leased(to))?,
+        (CopyStep::BeginBackup { others, is_overdue }, false) => {
+            let volumes = [vec![name.to_owned()], others].concat();
+            match disruption::turn_of_backup(draft.state(), &volumes) {
+                Turn::Now => {}
+                Turn::AfterStart(_) if is_overdue => {}
+                Turn::AfterCopy(error) | Turn::AfterStart(error) => return Err(error.into()),
+            }
+            for volume in &volumes {
+                begin(draft, volume, leased(None))?;
+            }
         }
-        (CopyStep::Begin { .. } | CopyStep::Renew, true) => {
+        (CopyStep::Begin { .. } | CopyStep::BeginBackup { .. } | CopyStep::Renew, true) => {
             for mut member in members {
                 if let Some(copy) = &mut Arc::make_mut(&mut member).copy {
                     copy.expires = expires;

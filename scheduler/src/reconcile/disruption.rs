@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use wharfie_model::id::{NodeId, ServiceId};
 use wharfie_model::node::NodeState;
 use wharfie_model::service::Service;
+use wharfie_model::slot::Hold;
 use wharfie_model::task::{DesiredState, HealthStatus, Task, TaskState};
 
 use super::{gate, slot, volume_copies};
@@ -82,24 +83,55 @@ pub(crate) fn exhausted(state: &State, service: &Service) -> Option<BudgetError>
     budget.spend(budget.available.len().min(1)).err()
 }
 
-/// Returns whether these tasks have to wait, and a replica that is starting or being copied may soon end the wait.
-pub fn awaits_returning_replica(state: &State, tasks: &[Arc<Task>]) -> bool {
+/// When a backup may stop the containers of its volumes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Turn {
+    /// The budget allows it, or waiting would not help. A replica that stays down does not prevent a backup, which is
+    /// then needed most.
+    Now,
+    /// Another replica is stopped for a copy.
+    AfterCopy(BudgetError),
+    /// Another replica is starting. It may never become healthy, so a backup waits only for a while.
+    AfterStart(BudgetError),
+}
+
+/// Returns when a backup of these volumes may begin.
+pub fn turn_of_backup(state: &State, volumes: &[String]) -> Turn {
+    let users = volumes
+        .iter()
+        .flat_map(|name| volume_copies::users(state, name));
+    let users = Vec::from_iter(users);
+    let Err(error @ BudgetError::Exhausted { .. }) = check(state, &users) else {
+        return Turn::Now;
+    };
+    let copied = volume_copies::in_progress(state);
+    let is_copied = |task: &Arc<Task>| {
+        // The hold outlasts the copy until the next decision, which starts the container.
+        let slot = state.slot(&task.service, task.slot);
+        slot.is_some_and(|row| row.holds.iter().any(|hold| matches!(hold, Hold::Copy(_))))
+            || copied
+                .iter()
+                .any(|name| volume_copies::mounts(state, task, name))
+    };
     let is_starting = |task: &Arc<Task>| {
         let health = task.status.health.as_ref();
         task.desired == DesiredState::Running
             && gate::is_live_on_ready_node(state, task)
             && (task.status.state < TaskState::Running
-                || health.is_some_and(|it| it.status == HealthStatus::Starting))
+                || health.is_some_and(|health| health.status == HealthStatus::Starting))
     };
-    let copied = volume_copies::in_progress(state);
-    let returns = |task: &Arc<Task>| {
-        is_starting(task)
-            || copied
-                .iter()
-                .any(|it| volume_copies::mounts(state, task, it))
+    let replicas = || {
+        users
+            .iter()
+            .flat_map(|task| state.service_tasks(&task.service))
     };
-    matches!(check(state, tasks), Err(BudgetError::Exhausted { .. }))
-        && (tasks.iter()).any(|task| state.service_tasks(&task.service).any(returns))
+    if replicas().any(is_copied) {
+        Turn::AfterCopy(error)
+    } else if replicas().any(is_starting) {
+        Turn::AfterStart(error)
+    } else {
+        Turn::Now
+    }
 }
 
 fn check_without(

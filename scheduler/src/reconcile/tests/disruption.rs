@@ -84,6 +84,32 @@ fn a_member_whose_heartbeats_are_late_may_neither_be_counted_on_nor_stopped_free
 }
 
 #[test]
+fn the_leader_lets_backups_stop_one_member_at_a_time() {
+    let mut fleet = deployed(MEMBERS);
+    let begin = |fleet: &mut Fleet, slot, is_overdue| {
+        let others = Vec::new();
+        let result = fleet.command(copy(slot, CopyStep::BeginBackup { others, is_overdue }));
+        result.map_err(|error| error.to_string())
+    };
+    let is_waiting = |result: Result<(), String>| result.is_err_and(|text| text.contains(WAITING));
+    begin(&mut fleet, 2, false).unwrap();
+    assert!(is_waiting(begin(&mut fleet, 1, true)));
+    fleet.settle();
+    assert!(is_waiting(begin(&mut fleet, 1, true)));
+    fleet.command(copy(2, CopyStep::Abort)).unwrap();
+    assert!(is_waiting(begin(&mut fleet, 1, true)));
+    // The member is starting, and may never serve.
+    fleet.decide();
+    assert!(is_waiting(begin(&mut fleet, 1, false)));
+    begin(&mut fleet.clone(), 1, true).unwrap();
+    fleet.settle();
+    begin(&mut fleet.clone(), 1, false).unwrap();
+    fleet.down("n2");
+    fleet.settle();
+    begin(&mut fleet, 1, false).unwrap();
+}
+
+#[test]
 fn an_update_waits_for_a_member_that_is_down() {
     let mut fleet = deployed(MEMBERS);
     fleet.down("n2");

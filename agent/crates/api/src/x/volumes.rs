@@ -27,11 +27,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream;
-use scheduler::control_plane::{Command, find_node};
+use scheduler::control_plane::command::CopyStep;
+use scheduler::control_plane::{Command, CommandError, find_node};
 use scheduler::operations::moves::check_single_copy;
-use scheduler::reconcile::{disruption, volume_copies};
+use scheduler::reconcile::disruption::{self, Turn};
+use scheduler::reconcile::volume_copies;
 use scheduler::state::State;
-use tokio::sync::{Mutex, MutexGuard};
+use tokio::time::{Instant, sleep};
 use wharfie_api_types::x::host::{ContainerHooks, ReadRequest};
 use wharfie_api_types::x::volume::{AdoptRequest, DiscardRequest};
 use wharfie_archive::pack::ARCHIVE_END;
@@ -62,6 +64,7 @@ pub(crate) use self::lease::abort_leftovers;
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a backup waits for another replica to become healthy.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(120);
+const TURN_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How files are kept consistent during a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -133,10 +136,34 @@ pub(super) async fn open(
     root: &str,
     quiescence: Quiescence,
 ) -> Result<Chunks, EngineError> {
+    let mut since = Instant::now();
+    loop {
+        let is_overdue = since.elapsed() >= REPLICA_TIMEOUT;
+        match disruption::turn_of_backup(&context.state(), names) {
+            Turn::AfterCopy(_) => since = Instant::now(),
+            Turn::AfterStart(_) if !is_overdue => {}
+            Turn::Now | Turn::AfterStart(_) => {
+                match open_now(context, names, root, quiescence, is_overdue).await {
+                    // The leader has let another backup go first.
+                    Err(EngineError::Refused(CommandError::OverBudget(_))) => {}
+                    result => return result,
+                }
+            }
+        }
+        sleep(TURN_POLL_INTERVAL).await;
+    }
+}
+
+async fn open_now(
+    context: &Arc<Context>,
+    names: &[String],
+    root: &str,
+    quiescence: Quiescence,
+    is_overdue: bool,
+) -> Result<Chunks, EngineError> {
     let Some((first, others)) = names.split_first() else {
         return Ok(stream::empty().boxed());
     };
-    let turn = take_turn(context, names).await;
     let state = context.state();
     let homes = names.iter().map(|name| home(&state, name));
     let mut homes: BTreeSet<&NodeId> = homes.collect::<Result<_, _>>()?;
@@ -172,9 +199,10 @@ pub(super) async fn open(
     let mut lease = None;
     if let Some((first, others)) = stopped.split_first() {
         users.check_restartable(&state, first, node)?;
-        lease = Some(CopyLease::begin(context, first, others, None, &users).await?);
+        let others = others.to_vec();
+        let step = CopyStep::BeginBackup { others, is_overdue };
+        lease = Some(CopyLease::begin(context, first, step, &users).await?);
     }
-    drop(turn);
     // A lease does not stop jobs.
     let state = context.state();
     let pause: BTreeSet<ContainerId> = (paused.iter().chain(&stopped))
@@ -192,31 +220,6 @@ pub(super) async fn open(
         Some(lease) => lease.until_end_of(chunks),
         None => chunks,
     })
-}
-
-/// Lets the replica of the previous backup return before the next one stops. A replica that stays
-/// down does not prevent a backup, which is then needed most.
-///
-/// The caller keeps the turn until its lease shows in the state, where the next backup sees it.
-async fn take_turn(context: &Context, volumes: &[String]) -> Option<MutexGuard<'static, ()>> {
-    static TURN: Mutex<()> = Mutex::const_new(());
-    let users = |state: &State| {
-        Vec::from_iter(
-            volumes
-                .iter()
-                .flat_map(|name| volume_copies::users(state, name)),
-        )
-    };
-    let state = context.state();
-    users(&state)
-        .iter()
-        .find_map(|task| state.service_of(task)?.max_unavailable())?;
-    let turn = TURN.lock().await;
-    let may_stop = wait_for_state(context, |state| {
-        (!disruption::awaits_returning_replica(state, &users(state))).then_some(())
-    });
-    let _ = tokio::time::timeout(REPLICA_TIMEOUT, may_stop).await;
-    Some(turn)
 }
 
 /// Returns the node that has a volume's data.
@@ -277,7 +280,8 @@ pub(super) async fn restore(
     wait_for_cleanup(context, name, node).await;
     let users = VolumeUsers::of(context, &[name.to_owned()]).await;
     users.check_restartable(&state, name, node)?;
-    let lease = CopyLease::begin(context, name, &[], Some(node.clone()), &users).await?;
+    let to = Some(node.clone());
+    let lease = CopyLease::begin(context, name, CopyStep::Begin { to }, &users).await?;
     let chunks = request.take_body().into_data_stream().boxed();
     if let Err(error) = write_to(context, node, name, lease.watch(chunks)).await {
         lease.abort().await;

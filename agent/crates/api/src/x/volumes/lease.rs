@@ -27,7 +27,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 use wharfie_cluster::manager::ManagerHandle;
-use wharfie_model::id::{ContainerId, NodeId};
+use wharfie_model::id::ContainerId;
 use wharfie_model::operation::Interrupted;
 use wharfie_model::volume::VolumeCopy;
 use wharfie_sys::tasks;
@@ -60,12 +60,11 @@ pub(super) struct CopyLease {
 }
 
 impl CopyLease {
-    /// Begins a copy, and waits until the containers have stopped. `to` is the node that gets the data, if there is one.
+    /// Begins a copy, and waits until the containers have stopped. `step` is one of those that begin a copy.
     pub(super) async fn begin(
         context: &Arc<Context>,
         volume: &str,
-        others: &[String],
-        to: Option<NodeId>,
+        step: CopyStep,
         users: &VolumeUsers,
     ) -> Result<Self, EngineError> {
         let copy = format!("{}/{}/{}", context.node, *PROCESS, random_id());
@@ -85,10 +84,16 @@ impl CopyLease {
             progress_rx,
             lost.clone(),
         ));
+        let others = match &step {
+            CopyStep::BeginBackup { others, .. } => others.clone(),
+            CopyStep::Begin { .. } | CopyStep::Renew | CopyStep::Finish | CopyStep::Abort => {
+                Vec::new()
+            }
+        };
         let lease = Self {
             context: context.clone(),
             volume: volume.to_owned(),
-            others: others.to_vec(),
+            others,
             copy,
             renewal: renewal.abort_handle(),
             lost,
@@ -99,12 +104,8 @@ impl CopyLease {
         // The request may be cancelled while the command is under way. The lease must outlive the command, so that its
         // abort comes afterwards.
         let beginning = tasks::spawn(async move {
-            let mut revision = 0;
-            for volume in lease.volumes() {
-                let begin = lease.command_for(volume, CopyStep::Begin { to: to.clone() });
-                revision = lease.context.manager.command(begin).await?.revision;
-            }
-            Ok::<_, CommandError>((lease, revision))
+            let answer = lease.context.manager.command(lease.command(step)).await?;
+            Ok::<_, CommandError>((lease, answer.revision))
         });
         let (lease, revision) = beginning
             .await
@@ -195,12 +196,8 @@ impl CopyLease {
     }
 
     fn command(&self, step: CopyStep) -> Command {
-        self.command_for(&self.volume, step)
-    }
-
-    fn command_for(&self, volume: &str, step: CopyStep) -> Command {
         Command::CopyVolume {
-            volume: volume.to_owned(),
+            volume: self.volume.clone(),
             copy: self.copy.clone(),
             step,
         }
