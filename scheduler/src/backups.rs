@@ -4,6 +4,7 @@ pub mod before_update;
 pub(crate) mod discarded;
 pub mod failover;
 pub mod new_host;
+pub mod quiesce;
 pub mod retention;
 pub(crate) mod take_back;
 

@@ -22,6 +22,7 @@ mod operations;
 mod outages;
 mod overlapping_commands;
 mod published_ports;
+mod quiesce;
 mod rebalance;
 mod restarts;
 mod rollouts;

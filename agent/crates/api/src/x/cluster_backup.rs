@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use futures::future::ready;
 use futures::{StreamExt as _, stream};
+use scheduler::backups::quiesce::Purpose;
 use scheduler::control_plane::restore::{stopped_services, worker_with};
 use scheduler::reconcile::data::loss;
 use scheduler::reconcile::volume_copies;
@@ -37,7 +38,7 @@ use wharfie_sys::time_format;
 use wharfie_volume::Volumes;
 
 use super::delivery::copies;
-use super::volumes::{self, Quiescence};
+use super::volumes;
 use crate::Context;
 use crate::endpoint::body::{Archive, Json};
 use crate::error::{EngineError, bad_request};
@@ -154,7 +155,7 @@ pub(crate) async fn write(
     }
     for names in volume_copies::consistency_groups(&context.state(), &volumes) {
         let root = format::volume_root(names.first().map_or("", String::as_str));
-        let mut chunks = volumes::open(context, &names, &root, Quiescence::Hooks).await?;
+        let mut chunks = volumes::open(context, &names, &root, Purpose::File).await?;
         while let Some(chunk) = chunks.next().await {
             let chunk = chunk.map_err(|error| EngineError::internal(&error))?;
             archive.write(&chunk).await?;

@@ -6,7 +6,7 @@
 //! [`CopyLease`] stops the containers ─► node with the data ══ archive ══► client ─► they start
 //! ```
 //!
-//! For a backup, containers go on if they can be paused, or have commands that make their files consistent.
+//! For a backup, [`quiesce`] chooses whether they stop, are paused, or only run their commands.
 //! Moves, backups into the repository and their restores are [operations](super::operations).
 
 mod hooks;
@@ -20,13 +20,14 @@ pub(crate) mod snapshots;
 pub(super) mod transfer;
 pub(super) mod users;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream;
+use scheduler::backups::quiesce::{self, Purpose, Quiescence};
 use scheduler::control_plane::command::CopyStep;
 use scheduler::control_plane::{Command, CommandError, find_node};
 use scheduler::operations::moves::check_single_copy;
@@ -38,9 +39,8 @@ use wharfie_api_types::x::host::{ContainerHooks, ReadRequest};
 use wharfie_api_types::x::volume::{AdoptRequest, DiscardRequest};
 use wharfie_archive::pack::ARCHIVE_END;
 use wharfie_model::data::Contents;
-use wharfie_model::id::{ContainerId, NodeId};
+use wharfie_model::id::NodeId;
 use wharfie_model::node::NodeStatus;
-use wharfie_model::task::{Task, TaskState};
 use wharfie_model::volume::Volume;
 use wharfie_sys::body::Body;
 
@@ -66,27 +66,19 @@ const CLEANUP_TIMEOUT: Duration = Duration::from_secs(60);
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(120);
 const TURN_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// How files are kept consistent during a backup.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Quiescence {
-    /// Containers with `backup` in `x-wharfie` run its commands; without any such container, all are stopped.
-    Hooks,
-    Paused,
-}
-
 /// `GET /x/volumes/{name}/archive`
 pub(super) async fn back_up(
     context: &Arc<Context>,
     request: &ApiRequest,
     name: &str,
 ) -> ApiResult<Archive> {
-    let quiescence = if request.params.flag("pause") {
-        Quiescence::Paused
+    let purpose = if request.params.flag("pause") {
+        Purpose::PausedFile
     } else {
-        Quiescence::Hooks
+        Purpose::File
     };
     check_single_copy(&context.state(), name)?;
-    let chunks = open(context, &[name.to_owned()], ".", quiescence).await?;
+    let chunks = open(context, &[name.to_owned()], ".", purpose).await?;
     Ok(Archive(response::archive(request, with_end(chunks))))
 }
 
@@ -134,7 +126,7 @@ pub(super) async fn open(
     context: &Arc<Context>,
     names: &[String],
     root: &str,
-    quiescence: Quiescence,
+    purpose: Purpose,
 ) -> Result<Chunks, EngineError> {
     let mut since = Instant::now();
     loop {
@@ -143,7 +135,7 @@ pub(super) async fn open(
             Turn::AfterCopy(_) => since = Instant::now(),
             Turn::AfterStart(_) if !is_overdue => {}
             Turn::Now | Turn::AfterStart(_) => {
-                match open_now(context, names, root, quiescence, is_overdue).await {
+                match open_now(context, names, root, purpose, is_overdue).await {
                     // The leader has let another backup go first.
                     Err(EngineError::Refused(CommandError::OverBudget(_))) => {}
                     result => return result,
@@ -158,7 +150,7 @@ async fn open_now(
     context: &Arc<Context>,
     names: &[String],
     root: &str,
-    quiescence: Quiescence,
+    purpose: Purpose,
     is_overdue: bool,
 ) -> Result<Chunks, EngineError> {
     let Some((first, others)) = names.split_first() else {
@@ -173,47 +165,19 @@ async fn open_now(
         return Err(EngineError::Conflict(text));
     };
     let users = VolumeUsers::of(context, names).await;
-    let (mut hooks, mut paused, mut stopped) = (BTreeMap::new(), Vec::new(), Vec::new());
-    for name in names {
-        let running = running_users(&state, name, node);
-        // Commands cannot run in a paused container.
-        let own_hooks: Vec<ContainerHooks> = (running.iter())
-            .filter(|task| quiescence == Quiescence::Hooks && !users.is_paused(&task.container))
-            .filter_map(|task| hooks_of(&state, task))
-            .collect();
-        let must_stay_mounted = state
-            .volumes
-            .get(name)
-            .is_some_and(|it| it.spec.is_in_memory());
-        if quiescence == Quiescence::Paused
-            || users.are_paused()
-            || own_hooks.is_empty()
-                && (must_stay_mounted || volume_copies::would_interrupt_job(&state, name))
-        {
-            paused.push(name.clone());
-        } else if own_hooks.is_empty() {
-            stopped.push(name.clone());
-        }
-        hooks.extend(own_hooks.into_iter().map(|it| (it.container.clone(), it)));
-    }
+    let quiescence = quiesce::choose(&state, node, names, purpose, &users.paused());
     let mut lease = None;
-    if let Some((first, others)) = stopped.split_first() {
+    if let Some((first, others)) = quiescence.to_stop().split_first() {
         users.check_restartable(&state, first, node)?;
         let others = others.to_vec();
         let step = CopyStep::BeginBackup { others, is_overdue };
         lease = Some(CopyLease::begin(context, first, step, &users).await?);
     }
-    // A lease does not stop jobs.
-    let state = context.state();
-    let pause: BTreeSet<ContainerId> = (paused.iter().chain(&stopped))
-        .flat_map(|name| running_users(&state, name, node))
-        .map(|task| task.container.clone())
-        .collect();
     let request = ReadRequest {
         root: root.to_owned(),
         others: others.to_vec(),
-        pause: pause.into_iter().collect(),
-        hooks: hooks.into_values().collect(),
+        pause: quiescence.to_pause(&context.state()),
+        hooks: hooks_of(&state, &quiescence),
     };
     let chunks = read_from(context, node, first, request).await?;
     Ok(match lease {
@@ -249,20 +213,16 @@ fn reader_of_shared<'a>(state: &State, volume: &'a Volume) -> Result<&'a NodeId,
     })
 }
 
-fn running_users(state: &State, volume: &str, node: &NodeId) -> Vec<Arc<Task>> {
-    let mut tasks = volume_copies::users(state, volume);
-    tasks
-        .retain(|task| task.status.state == TaskState::Running && task.node.as_ref() == Some(node));
-    tasks
-}
-
-fn hooks_of(state: &State, task: &Task) -> Option<ContainerHooks> {
-    let service = state.service_of(task)?;
-    Some(ContainerHooks {
-        service: service.to_string(),
-        container: task.container.clone(),
-        hooks: service.spec.policy.backup.clone()?,
-    })
+fn hooks_of(state: &State, quiescence: &Quiescence) -> Vec<ContainerHooks> {
+    let hooks = quiescence.hooks.values().filter_map(|task| {
+        let service = state.service_of(task)?;
+        Some(ContainerHooks {
+            service: service.to_string(),
+            container: task.container.clone(),
+            hooks: service.spec.policy.backup.clone()?,
+        })
+    });
+    hooks.collect()
 }
 
 /// `PUT /x/volumes/{name}/archive`

@@ -1,7 +1,7 @@
 //! The running containers that use a volume. A copy may stop them; afterward each returns to its
 //! previous state, including paused.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -79,13 +79,9 @@ impl VolumeUsers {
         Self { users }
     }
 
-    pub(super) fn is_paused(&self, container: &ContainerId) -> bool {
-        self.users.get(container).is_some_and(|user| user.is_paused)
-    }
-
-    /// Returns whether there are containers and none of them can change the data.
-    pub(super) fn are_paused(&self) -> bool {
-        !self.users.is_empty() && self.users.values().all(|user| user.is_paused)
+    pub(super) fn paused(&self) -> BTreeSet<ContainerId> {
+        let paused = self.users.iter().filter(|(_, user)| user.is_paused);
+        paused.map(|(id, _)| id.clone()).collect()
     }
 
     /// Refuses to stop containers on a node where they may not start again.

@@ -14,7 +14,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use scheduler::backups;
+use scheduler::backups::quiesce::{self, Purpose};
 use tokio::time::timeout;
 use wharfie_api_types::x::snapshot::{Destination, TakeRequest, Taken};
 use wharfie_archive::mirror::Mirror;
@@ -209,17 +209,21 @@ impl Capture {
         if !self.request.hooks.is_empty() {
             self.work(catch_up).await?;
         }
-        let state = context.state();
-        let writers = self
-            .copies
-            .iter()
-            .flat_map(|it| backups::writers(&state, &it.name));
-        let writers = BTreeSet::from_iter(
-            writers
-                .filter(|it| it.node.as_ref() == Some(&context.node))
-                .map(|it| it.container.clone()),
+        // Containers may have started since the manager has looked.
+        let (state, names) = (
+            context.state(),
+            Vec::from_iter(self.request.contents.keys().cloned()),
         );
-        let mut quiet = quiet.pause(Vec::from_iter(writers), Pause::Hidden).await?;
+        let quiescence = quiesce::choose(
+            &state,
+            &context.node,
+            &names,
+            Purpose::Snapshot,
+            &BTreeSet::new(),
+        );
+        let mut quiet = quiet
+            .pause(quiescence.to_pause(&state), Pause::Hidden)
+            .await?;
         let at = self.request.now.plus(self.received.elapsed());
         let deadline = Instant::now() + self.request.max_pause.min(Duration::from_hours(24));
         let is_unchanged = self.work(move |all| finish(all, deadline)).await;

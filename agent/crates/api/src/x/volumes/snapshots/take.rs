@@ -1,10 +1,11 @@
 //! The manager's part in a snapshot: tells the volumes' node what to copy, and which commands to run.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use scheduler::backups;
+use scheduler::backups::quiesce::{self, Purpose};
 use scheduler::operations::backup;
 use scheduler::state::State;
 use wharfie_api_types::x::snapshot::{Destination, TakeRequest, Taken};
@@ -12,7 +13,7 @@ use wharfie_model::backup::{BackupPolicy, BackupStep, Snapshot};
 use wharfie_model::id::NodeId;
 use wharfie_sys::clock::wall_time;
 
-use super::super::{hooks_of, running_users};
+use super::super::hooks_of;
 use super::{capture, node_name, repository, restic};
 use crate::error::{EngineError, bad_request};
 use crate::{Context, proxy};
@@ -49,19 +50,15 @@ pub(in crate::x) async fn run(
         .first()
         .ok_or_else(|| bad_request("no volume was specified"))?;
     let node = node(state, first)?;
-    let users = names
-        .iter()
-        .flat_map(|name| running_users(state, name, node));
-    let hooks = BTreeMap::from_iter(
-        users.filter_map(|it| Some((it.container.clone(), hooks_of(state, &it)?))),
-    );
+    // The node skips the commands of the containers that it finds paused.
+    let quiescence = quiesce::choose(state, node, names, Purpose::Snapshot, &BTreeSet::new());
     let pauses = names
         .iter()
         .filter_map(|name| Some(state.volumes.get(name)?.spec.backup.as_ref()?.max_pause));
     let request = TakeRequest {
         contents: backups::series(state, names),
         now: wall_time(),
-        hooks: hooks.into_values().collect(),
+        hooks: hooks_of(state, &quiescence),
         max_pause: pauses.min().unwrap_or(match destination {
             Destination::Repository { .. } => BackupPolicy::default().max_pause,
             // `snapshot` has no such setting, and a limit could rule out every update.
