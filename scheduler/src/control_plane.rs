@@ -1040,7 +1040,6 @@ fn dispatch(draft: &mut Draft<'_>, command: Command) -> Result<Reply, CommandErr
             public_key,
         } => cluster::rotate_node_key(draft, &node, &replaces, public_key),
         Command::Source { name, command } => sources::execute(draft, name, command),
-        Command::Rebalance { targets } => rebalance::start(draft, &targets),
         Command::UpdateCluster { update } => cluster::update_settings(draft, &update),
         Command::CreateUiToken {
             name,

@@ -69,6 +69,10 @@ pub fn next(state: &State, operation: &Operation, is_prepared: bool) -> Step {
     if let Some(backup) = operation.goal.backup().filter(|_| operation.is_active()) {
         return backup::next(state, operation.id, backup);
     }
+    // The scheduler executes its moves, and stores the outcome with the last one.
+    if matches!(operation.goal, Goal::Rebalance { .. }) && operation.is_active() {
+        return Step::Wait;
+    }
     let drained = operation
         .goal
         .drained_node()
@@ -222,9 +226,11 @@ pub(crate) fn one_offs(state: &State, goal: &Goal) -> Vec<Arc<Task>> {
 pub fn affected(state: &State, goal: &Goal) -> Vec<Arc<Task>> {
     let of_volumes = goal.destinations().into_keys().flat_map(|name| match goal {
         Goal::Move { to, .. } => volume_copies::moving(state, name, to),
-        Goal::Restore { .. } | Goal::Rollback { .. } | Goal::Drain { .. } | Goal::Backup(_) => {
-            volume_copies::users(state, name)
-        }
+        Goal::Restore { .. }
+        | Goal::Rollback { .. }
+        | Goal::Drain { .. }
+        | Goal::Backup(_)
+        | Goal::Rebalance { .. } => volume_copies::users(state, name),
     });
     let of_stack = goal
         .stack()

@@ -13,6 +13,7 @@ use wharfie_model::cluster::{CertificateAuthority, Cluster, ClusterSettings, Sec
 use wharfie_model::container::ContainerSpec;
 use wharfie_model::id::NodeId;
 use wharfie_model::node::{Availability, NodeDescription, Role};
+use wharfie_model::operation::Goal;
 use wharfie_model::service::{AnonymousVolumes, ServiceSpec};
 use wharfie_model::time::Timestamp;
 
@@ -105,8 +106,10 @@ fn node_command(choices: &mut Choices, hosts: usize) -> Option<Command> {
 /// Returns `rebalance` or, now and then, the setting that makes it automatic.
 pub(crate) fn rebalance(number: u64) -> Command {
     if !number.is_multiple_of(5) {
-        let targets = Vec::new();
-        return Command::Rebalance { targets };
+        let goal = Goal::Rebalance {
+            targets: Vec::new(),
+        };
+        return Command::StartOperation { goal };
     }
     let update = ClusterUpdate {
         rebalance_after_millis: Some(2000),

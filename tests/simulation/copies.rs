@@ -129,6 +129,8 @@ fn work(world: &mut World, state: &State, operation: &Operation) -> Option<Event
         Step::Done => return None,
         _ if worker.reported_at.is_some_and(|at| now < at + SECOND) => None,
         Step::Resume => Some(Event::Resumed),
+        // Its moves have deadlines of their own.
+        Step::Wait if matches!(operation.goal, Goal::Rebalance { .. }) => None,
         // This also stands for a worker whose report the leader has refused.
         _ if now > worker.since + TIMEOUT => Some(Event::Failed(Failure {
             message: "timed out".into(),

@@ -359,11 +359,6 @@ pub enum Command {
         replaces: String,
         public_key: String,
     },
-    /// `rebalance`: spreads running containers over the nodes again.
-    Rebalance {
-        /// Each is `STACK` or `STACK/SERVICE`; an empty list means all stacks.
-        targets: Vec<String>,
-    },
     /// `cluster update`
     UpdateCluster {
         update: ClusterUpdate,

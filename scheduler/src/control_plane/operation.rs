@@ -5,6 +5,7 @@
 
 pub(super) mod backup;
 mod drain;
+mod rebalance;
 mod rollback;
 
 use std::collections::BTreeMap;
@@ -26,6 +27,9 @@ use crate::state::{Change, Draft, State};
 
 /// Begins an operation, or continues the one that has this goal already.
 pub(super) fn start(draft: &mut Draft<'_>, goal: Goal) -> Result<Reply, CommandError> {
+    if let Goal::Rebalance { targets } = goal {
+        return rebalance::start(draft, targets);
+    }
     let same = operations::active(draft.state()).find(|row| is_same(&row.goal, &goal));
     let Some(same) = same.cloned() else {
         return Ok(Reply::OperationStarted {
@@ -52,6 +56,7 @@ fn begin(draft: &mut Draft<'_>, goal: Goal) -> Result<OperationId, CommandError>
         services: [].into(),
         drain: DrainProgress::default(),
         snapshot: None,
+        moves: Vec::new(),
     };
     if let Some(node) = operation.goal.drained_node().cloned() {
         drain::pause(draft, &mut operation, &node)?;
@@ -72,7 +77,11 @@ fn is_same(one: &Goal, other: &Goal) -> bool {
         Goal::Rollback {
             stack, deployment, ..
         } => Some((stack.clone(), *deployment)),
-        Goal::Move { .. } | Goal::Restore { .. } | Goal::Drain { .. } | Goal::Backup(_) => None,
+        Goal::Move { .. }
+        | Goal::Restore { .. }
+        | Goal::Drain { .. }
+        | Goal::Backup(_)
+        | Goal::Rebalance { .. } => None,
     };
     one == other && one.backup().is_none()
         || target(one).is_some() && target(one) == target(other)
@@ -229,6 +238,7 @@ fn stop(draft: &mut Draft<'_>, mut operation: Operation) -> Result<(), CommandEr
             ..
         } => operation.services = rollback::check(draft.state(), stack, *deployment, snapshots)?,
         Goal::Backup(planned) => return backup::admit(draft.state(), planned),
+        Goal::Rebalance { .. } => return Ok(()),
         // Its moves hold the containers.
         Goal::Drain { .. } => return Ok(()),
     }
@@ -297,7 +307,7 @@ fn finish(draft: &mut Draft<'_>, mut operation: Operation) -> Result<(), Command
             // The earlier version starts afresh.
             operation.interrupted.clear();
         }
-        Goal::Drain { .. } | Goal::Backup(_) => {}
+        Goal::Drain { .. } | Goal::Backup(_) | Goal::Rebalance { .. } => {}
     }
     conclude(draft, operation, outcome);
     Ok(())
@@ -388,7 +398,11 @@ fn fail(
             conclude(draft, operation.clone(), outcome);
             return Ok(());
         }
-        Goal::Rollback { .. } | Goal::Restore { .. } | Goal::Move { .. } | Goal::Drain { .. } => {}
+        Goal::Rollback { .. }
+        | Goal::Restore { .. }
+        | Goal::Move { .. }
+        | Goal::Drain { .. }
+        | Goal::Rebalance { .. } => {}
     }
     volume_copies::abort(draft, &operation.id.copy());
     conclude(draft, operation.clone(), Outcome::Failed(failure));

@@ -5,13 +5,12 @@ use std::sync::Arc;
 
 use wharfie_model::service::Service;
 
-use super::command::Reply;
 use super::error::CommandError;
 use super::services;
 use crate::reconcile::rebalance::{self, RebalancePlan};
-use crate::state::{Draft, State};
+use crate::state::State;
 
-/// Returns what [`Command::Rebalance`](super::Command::Rebalance) would do.
+/// Returns what `rebalance` would do.
 ///
 /// # Errors
 ///
@@ -20,13 +19,8 @@ pub fn preview_rebalance(state: &State, targets: &[String]) -> Result<RebalanceP
     Ok(rebalance::preview(state, &select(state, targets)?))
 }
 
-pub(super) fn start(draft: &mut Draft<'_>, targets: &[String]) -> Result<Reply, CommandError> {
-    let services = select(draft.state(), targets)?;
-    Ok(Reply::Rebalancing(rebalance::start(draft, &services)))
-}
-
 /// Returns each of the selected services once, in an order that does not depend on the targets.
-fn select(state: &State, targets: &[String]) -> Result<Vec<Arc<Service>>, CommandError> {
+pub(super) fn select(state: &State, targets: &[String]) -> Result<Vec<Arc<Service>>, CommandError> {
     if targets.is_empty() {
         return Ok(state.services.values().cloned().collect());
     }

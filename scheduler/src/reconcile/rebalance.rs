@@ -9,6 +9,7 @@
 //! | `obstacles` | which containers must stay |
 //! | `plan` | which containers move where |
 //! | `execute` | when a move starts, and how it ends |
+//! | `outcome` | how the operation of a command ends |
 //! | `automatic` | when to plan without a command |
 //!
 //! The moves are stored, so a new leader continues them, and a dry run shows the same ones.
@@ -16,6 +17,7 @@
 mod automatic;
 mod execute;
 mod obstacles;
+mod outcome;
 mod plan;
 mod status;
 
@@ -28,8 +30,11 @@ use wharfie_model::service::Service;
 use wharfie_model::time::Timestamp;
 
 pub(crate) use self::automatic::forget_arrivals;
+pub(crate) use self::outcome::open_moves;
 use self::plan::{Cause, Plan};
-pub use self::status::{MoveState, MoveStatus, RebalancePlan, Stay, moves};
+#[cfg(test)]
+pub(crate) use self::status::moves;
+pub use self::status::{MoveState, MoveStatus, RebalancePlan, RebalanceProgress, Stay, progress};
 use crate::state::{Change, Draft, State};
 
 /// Plans the moves that are due, and advances all moves. Returns the time of the next step, if a
@@ -37,6 +42,7 @@ use crate::state::{Change, Draft, State};
 pub(super) fn pass(draft: &mut Draft<'_>) -> Option<Timestamp> {
     let next_plan = automatic::pass(draft);
     let next_step = execute::pass(draft);
+    outcome::pass(draft);
     [next_step, next_plan].into_iter().flatten().min()
 }
 

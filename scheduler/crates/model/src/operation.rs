@@ -17,9 +17,11 @@ use serde::{Deserialize, Serialize};
 
 use super::backup::{LocalSnapshot, Snapshot, SnapshotMark, VolumeBackup};
 use super::id::{ContainerId, NodeId, TaskId};
+use super::rebalance::AwaitedMove;
 
 /// Operations are numbered in the order in which they begin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(transparent)]
 pub struct OperationId(pub u64);
 
@@ -47,6 +49,9 @@ pub struct Operation {
     /// What a [`Goal::Backup`] has stored in the repository.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshot: Option<Snapshot>,
+    /// The moves of a [`Goal::Rebalance`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub moves: Vec<AwaitedMove>,
 }
 
 impl Operation {
@@ -92,6 +97,11 @@ pub enum Goal {
     },
     /// A snapshot in the backup repository. It holds no container, and is [`Stage::Preparing`] until it ends.
     Backup(VolumeBackup),
+    /// `rebalance`. It is [`Stage::Preparing`] while the scheduler gives slots their successors on other nodes.
+    Rebalance {
+        /// Each is `STACK` or `STACK/SERVICE`; an empty list means all stacks.
+        targets: Vec<String>,
+    },
     /// `rollback --with-data`
     Rollback {
         stack: String,
@@ -121,7 +131,7 @@ impl Goal {
             Self::Rollback { snapshots, .. } => {
                 (snapshots.iter().map(|(name, local)| (name, &local.node))).collect()
             }
-            Self::Drain { .. } | Self::Backup(_) => BTreeMap::new(),
+            Self::Drain { .. } | Self::Backup(_) | Self::Rebalance { .. } => BTreeMap::new(),
         }
     }
 
@@ -150,9 +160,11 @@ impl Goal {
     pub fn drained_node(&self) -> Option<&NodeId> {
         match self {
             Self::Drain { node, .. } => Some(node),
-            Self::Move { .. } | Self::Restore { .. } | Self::Rollback { .. } | Self::Backup(_) => {
-                None
-            }
+            Self::Move { .. }
+            | Self::Restore { .. }
+            | Self::Rollback { .. }
+            | Self::Backup(_)
+            | Self::Rebalance { .. } => None,
         }
     }
 
@@ -160,7 +172,11 @@ impl Goal {
     pub fn stack(&self) -> Option<&str> {
         match self {
             Self::Rollback { stack, .. } => Some(stack),
-            Self::Move { .. } | Self::Restore { .. } | Self::Drain { .. } | Self::Backup(_) => None,
+            Self::Move { .. }
+            | Self::Restore { .. }
+            | Self::Drain { .. }
+            | Self::Backup(_)
+            | Self::Rebalance { .. } => None,
         }
     }
 }
@@ -177,6 +193,7 @@ impl fmt::Display for Goal {
         match self {
             Self::Move { .. } => write!(f, "the move of {noun} {}", volumes.join(", ")),
             Self::Restore { .. } => write!(f, "the restore of {noun} {}", volumes.join(", ")),
+            Self::Rebalance { .. } => f.write_str("the rebalancing"),
             Self::Backup(backup) => write!(f, "the backup of {}", backup.volumes().join(", ")),
             Self::Rollback { stack, .. } => {
                 write!(f, "the rollback of project {stack} with its data")
@@ -238,6 +255,7 @@ pub enum Stage {
 
 /// The result of an operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
     Succeeded,
@@ -250,6 +268,7 @@ pub enum Outcome {
 
 /// An error for people: no decision depends on its text.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Failure {
     pub message: String,
     /// What to do.

@@ -10,10 +10,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::id::{ContainerId, NodeId};
+use super::id::{ContainerId, NodeId, ServiceId};
 use super::time::Timestamp;
 
-/// The last rebalancing of a service. It is kept after its end, for the clients that follow it.
+/// The last rebalancing of a service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Rebalance {
@@ -39,6 +39,15 @@ pub struct Move {
     pub from: NodeId,
     pub to: NodeId,
     pub stage: MoveStage,
+}
+
+/// A move in the row of the [operation](crate::operation::Goal::Rebalance) that waits for it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AwaitedMove {
+    pub service: ServiceId,
+    /// The name of the slot's container, which stays known if the service is removed.
+    pub container: String,
+    pub progress: Move,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -118,6 +118,7 @@ impl Plan {
         RebalancePlan {
             moves,
             stays: self.stays.clone(),
+            operation: None,
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use wharfie_model::id::NodeId;
+use wharfie_model::operation::{Goal, OperationId, Outcome, Stage};
 use wharfie_model::rebalance::{Move, MoveStage};
 use wharfie_model::service::Service;
 
@@ -15,6 +16,17 @@ pub struct RebalancePlan {
     pub moves: Vec<MoveStatus>,
     /// The containers that stay although another node has fewer.
     pub stays: Vec<Stay>,
+    /// The operation that waits for the moves. A preview has none, and neither has a plan without moves.
+    pub operation: Option<OperationId>,
+}
+
+/// How far the operation of a rebalancing has come.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct RebalanceProgress {
+    pub moves: Vec<MoveStatus>,
+    /// Set once all moves have ended.
+    pub outcome: Option<Outcome>,
 }
 
 /// The move of a container to another node.
@@ -56,8 +68,31 @@ pub struct Stay {
     pub reason: String,
 }
 
+/// Returns `None` if this is not a rebalancing, or if it has been forgotten.
+pub fn progress(state: &State, id: OperationId) -> Option<RebalanceProgress> {
+    let operation = state
+        .operation(id)
+        .filter(|row| matches!(row.goal, Goal::Rebalance { .. }))?;
+    let moves = operation
+        .moves
+        .iter()
+        .map(|awaited| MoveStatus::named(state, awaited.container.clone(), &awaited.progress));
+    Some(RebalanceProgress {
+        moves: moves.collect(),
+        outcome: match &operation.stage {
+            Stage::Ended(outcome) => Some(outcome.clone()),
+            Stage::Preparing
+            | Stage::Stopping
+            | Stage::Transferring
+            | Stage::Stalled(_)
+            | Stage::Resuming(_) => None,
+        },
+    })
+}
+
 /// Returns the moves of each service's last rebalancing.
-pub fn moves(state: &State) -> Vec<MoveStatus> {
+#[cfg(test)]
+pub(crate) fn moves(state: &State) -> Vec<MoveStatus> {
     let mut moves = Vec::new();
     for service in state.services.values() {
         moves.extend((service.moves().iter()).map(|it| MoveStatus::of(state, service, it)));
@@ -68,6 +103,10 @@ pub fn moves(state: &State) -> Vec<MoveStatus> {
 
 impl MoveStatus {
     pub(super) fn of(state: &State, service: &Service, planned: &Move) -> Self {
+        Self::named(state, service.container_name(planned.slot), planned)
+    }
+
+    fn named(state: &State, container: String, planned: &Move) -> Self {
         let (progress, reason) = match &planned.stage {
             MoveStage::Planned => (MoveState::Planned, ""),
             MoveStage::Starting { .. } => (MoveState::Starting, ""),
@@ -78,7 +117,7 @@ impl MoveStatus {
         };
         Self {
             number: planned.number,
-            container: service.container_name(planned.slot),
+            container,
             from: node_name(state, &planned.from),
             to: node_name(state, &planned.to),
             state: progress,

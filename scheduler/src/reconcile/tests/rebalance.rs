@@ -1,11 +1,13 @@
 //! Which containers a rebalancing moves, and how a move ends.
 
 mod automatic;
+mod outcomes;
 mod properties;
 
 use std::time::Duration;
 
 use wharfie_model::node::Availability;
+use wharfie_model::operation::Goal;
 use wharfie_model::task::{DesiredState, TaskState, TaskStatus};
 
 use super::fleet::{Fate, Fleet, Leader};
@@ -50,8 +52,10 @@ fn plan(fleet: &Fleet) -> RebalancePlan {
 }
 
 fn start(fleet: &mut Fleet) {
-    let targets = Vec::new();
-    fleet.command(Command::Rebalance { targets }).unwrap();
+    let goal = Goal::Rebalance {
+        targets: Vec::new(),
+    };
+    fleet.command(Command::StartOperation { goal }).unwrap();
 }
 
 fn finish(fleet: &mut Fleet) {

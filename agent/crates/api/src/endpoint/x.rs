@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use scheduler::control_plane::command::{ClusterUpdate, NodeUpdate};
 use scheduler::drain::DrainStatus;
 use scheduler::reconcile::data::survey::Listing;
-use scheduler::reconcile::rebalance::{MoveStatus, RebalancePlan};
+use scheduler::reconcile::rebalance::{RebalancePlan, RebalanceProgress};
 use scheduler::status::{PullStatus, StackStatus};
 use scheduler::why::Why;
 use wharfie_api_types::docker::plugin::PluginStatus;
@@ -243,10 +243,10 @@ described_endpoints! {
         UpdateSettings = POST "/x/cluster/settings",
             state: Lookup, node: Manager, token: Deny, session: Deny, peer: Deny,
             request: Json<ClusterUpdate>, response: Empty;
-        /// Lists the moves of each service's last rebalancing.
+        /// Lists the moves of the rebalancing with this `operation`, and its outcome once it has one.
         ListMoves = GET "/x/cluster/rebalance",
             state: Response, node: Manager, token: Deny, session: Deny, peer: Deny,
-            request: Empty, response: Json<Vec<MoveStatus>>;
+            query: [operation], request: Empty, response: Json<RebalanceProgress>;
         /// Starts to spread running containers over the nodes again. Each `target` is `STACK` or `STACK/SERVICE`.
         Rebalance = POST "/x/cluster/rebalance",
             state: Lookup, node: Manager, token: Deny, session: Deny, peer: Deny,

@@ -6,7 +6,7 @@ use http::StatusCode;
 use scheduler::control_plane::command::{ClusterUpdate, Command, Force, NodeUpdate, Reply};
 use scheduler::control_plane::sources::SourceCommand;
 use scheduler::control_plane::{find_node, preview_rebalance};
-use scheduler::reconcile::rebalance::{self, RebalancePlan};
+use scheduler::reconcile::rebalance::{self, RebalancePlan, RebalanceProgress};
 use wharfie_api_types::x::cluster::{
     CaView, ClusterInfo, InitRequest, JoinRequest, JoinResponse, LeaveRequest, LockAnswer,
     LockRequest, RotateRequest, Tokens, TokensRequest,
@@ -17,6 +17,7 @@ use wharfie_cluster::identity::{IdentityError, digest_of_pem, new_secret};
 use wharfie_cluster::info;
 use wharfie_cluster::{autolock, ca_rotation};
 use wharfie_model::node::Role;
+use wharfie_model::operation::{Goal, OperationId};
 use wharfie_sys::error_chain::ErrorChain;
 use wharfie_sys::time_format;
 
@@ -24,7 +25,7 @@ use super::{alerts, cluster_backup, operations, sources, ui_tokens};
 use crate::Context;
 use crate::endpoint::ClusterEndpoint;
 use crate::endpoint::body::{Created, Empty, Json};
-use crate::error::EngineError;
+use crate::error::{EngineError, bad_request};
 use crate::request::ApiRequest;
 use crate::response::ApiResult;
 use crate::typed::{JsonRequest, dispatch};
@@ -58,7 +59,7 @@ pub(crate) async fn route(
             context.command(Command::UpdateCluster { update }).await?;
             Ok(Empty)
         },
-        E::ListMoves => Ok(Json(rebalance::moves(&context.state()))),
+        E::ListMoves => rebalance_progress(&context, &request),
         E::Rebalance => {
             let targets = targets(&request);
             start_rebalance(&context, targets).await
@@ -259,11 +260,30 @@ async fn start_rebalance(
     context: &Context,
     targets: Vec<String>,
 ) -> ApiResult<Json<RebalancePlan>> {
-    let answer = context.command(Command::Rebalance { targets }).await?;
+    let goal = Goal::Rebalance { targets };
+    let answer = context.command(Command::StartOperation { goal }).await?;
     let Reply::Rebalancing(plan) = answer.reply else {
         return Err(EngineError::Internal("the rebalancing has no plan".into()));
     };
     Ok(Json(plan))
+}
+
+fn rebalance_progress(
+    context: &Context,
+    request: &ApiRequest,
+) -> ApiResult<Json<RebalanceProgress>> {
+    let number = request
+        .params
+        .get("operation")
+        .and_then(|text| text.parse().ok());
+    let number =
+        number.ok_or_else(|| bad_request("`operation` must be the number of a rebalancing"))?;
+    let progress = rebalance::progress(&context.state(), OperationId(number));
+    progress.map(Json).ok_or_else(|| EngineError::Hinted {
+        status: StatusCode::NOT_FOUND,
+        message: format!("no rebalancing with the number {number} is known"),
+        hint: None,
+    })
 }
 
 fn ca(context: &Context) -> ApiResult<Json<CaView>> {

@@ -7,8 +7,11 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use hyper::Method;
-use scheduler::reconcile::rebalance::{MoveState, MoveStatus, RebalancePlan, Stay};
+use scheduler::reconcile::rebalance::{
+    MoveState, MoveStatus, RebalancePlan, RebalanceProgress, Stay,
+};
 use wharfie_client::{Client, url};
+use wharfie_model::operation::{OperationId, Outcome};
 use wharfie_model::quantity::plural;
 use wharfie_output as output;
 
@@ -55,16 +58,16 @@ impl Args {
         }
         if plan.moves.is_empty() {
             output::line("Nothing to move.");
-        } else if client.is_dry_run() {
-            (plan.moves.iter()).for_each(|it| output::would(format!("move {}", describe(it))));
-        } else {
+        } else if let Some(operation) = plan.operation {
             let seconds = self.wait_timeout.filter(|it| *it > 0).unwrap_or(u64::MAX);
-            let moving = follow(&client, plan.moves);
+            let moving = follow(&client, operation);
             let finished = tokio::time::timeout(Duration::from_secs(seconds), moving).await;
             finished.map_err(|_| {
                 let waited = plural(seconds, "second");
                 CliError::new(format!("the moves have not finished after {waited}")).hint(CONTINUES)
             })??;
+        } else {
+            (plan.moves.iter()).for_each(|it| output::would(format!("move {}", describe(it))));
         }
         Ok(ExitCode::SUCCESS)
     }
@@ -84,47 +87,47 @@ impl Args {
     }
 }
 
-/// Prints the progress of the moves until all have ended. Fails unless all are done.
-async fn follow(client: &Client, mut open: Vec<MoveStatus>) -> Result<(), CliError> {
-    let (total, mut announced, mut unmoved) = (open.len(), BTreeSet::new(), Vec::new());
-    while !open.is_empty() {
+/// Prints the progress of the moves until their operation has an outcome.
+async fn follow(client: &Client, operation: OperationId) -> Result<(), CliError> {
+    let path = url(PATH, &[("operation", operation.0.to_string().as_str())]);
+    let (mut announced, mut moved) = (BTreeSet::new(), BTreeSet::new());
+    let (outcome, moves) = loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let current: Vec<MoveStatus> =
-            (client.get(PATH).await).map_err(|error| CliError::from(error).hint(CONTINUES))?;
-        open.retain(|own| {
-            let is_same =
-                |it: &&MoveStatus| it.number == own.number && it.container == own.container;
-            let (state, reason) = match current.iter().find(is_same) {
-                Some(it) => (it.state, it.reason.as_str()),
-                None => (
-                    MoveState::Canceled,
-                    "its service was removed or rebalanced again",
-                ),
-            };
-            match state {
-                MoveState::Planned => return true,
-                MoveState::Starting | MoveState::Stopping => {
-                    if announced.insert(own.number) {
-                        output::note(format!("Moving {}", describe(own)));
-                    }
-                    return true;
+        let RebalanceProgress { moves, outcome } =
+            (client.get(&path).await).map_err(|error| CliError::from(error).hint(CONTINUES))?;
+        for own in &moves {
+            match own.state {
+                MoveState::Starting | MoveState::Stopping if announced.insert(own.number) => {
+                    output::note(format!("Moving {}", describe(own)));
                 }
-                MoveState::Done => output::line(format!("Moved {}", describe(own))),
-                MoveState::Failed | MoveState::Canceled => {
-                    unmoved.push(format!("{}: {reason}", describe(own)));
+                MoveState::Done if moved.insert(own.number) => {
+                    output::line(format!("Moved {}", describe(own)));
                 }
+                MoveState::Planned
+                | MoveState::Starting
+                | MoveState::Stopping
+                | MoveState::Done
+                | MoveState::Failed
+                | MoveState::Canceled => {}
             }
-            false
-        });
-    }
-    if unmoved.is_empty() {
-        return Ok(());
-    }
-    let (count, all, reasons) = (unmoved.len(), plural(total, "move"), unmoved.join("\n  "));
-    Err(
-        CliError::new(format!("{count} of {all} did not complete:\n  {reasons}"))
-            .hint("These containers stay where they are. Repeat the command to try again."),
-    )
+        }
+        if let Some(outcome) = outcome {
+            break (outcome, moves);
+        }
+    };
+    let (message, hint) = match outcome {
+        Outcome::Succeeded => return Ok(()),
+        Outcome::Failed(failure) => (failure.message, failure.hint),
+        Outcome::Canceled | Outcome::Superseded => (
+            "a later command has superseded the rebalancing".into(),
+            None,
+        ),
+    };
+    let unmoved = moves.iter().filter(|own| own.state != MoveState::Done);
+    let reasons = Vec::from_iter(unmoved.map(|own| format!("{}: {}", describe(own), own.reason)));
+    let error = CliError::new(format!("{message}:\n  {}", reasons.join("\n  ")));
+    Err(error
+        .hint(hint.unwrap_or_else(|| "Repeat the command once the services have settled.".into())))
 }
 
 fn describe(planned: &MoveStatus) -> String {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use wharfie_model::node::{Availability, NodeStatus};
+use wharfie_model::operation::Goal;
 use wharfie_model::task::{TaskState, TaskStatus};
 
 use super::checks::History;
@@ -177,8 +178,10 @@ impl Run {
             Action::Drain(node) => self.fleet.drain(node),
             Action::Rebalance => {
                 self.act(Action::RecoverNodes);
-                let targets = Vec::new();
-                self.command(Command::Rebalance { targets });
+                let goal = Goal::Rebalance {
+                    targets: Vec::new(),
+                };
+                self.command(Command::StartOperation { goal });
             }
             Action::RecoverNodes => {
                 for name in NODES {

@@ -69,7 +69,7 @@ impl Payload {
             // Its moves have the data.
             Goal::Drain { .. } => {}
             // Nothing is brought to a node.
-            Goal::Backup(_) => {}
+            Goal::Backup(_) | Goal::Rebalance { .. } => {}
         }
         let mut fetched = Vec::new();
         for (node, sources) in downloads {
