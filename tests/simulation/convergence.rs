@@ -22,6 +22,9 @@ pub(crate) fn check(world: &World, leader: usize, state: &State) -> Result<(), S
     for service in state.services.values() {
         check_service(state, service)?;
     }
+    if let Some(operation) = state.operations.iter().find(|row| row.is_under_way()) {
+        return Err(format!("{} is still {:?}", operation.goal, operation.stage));
+    }
     if world.current_hosts().len() < state.nodes.len() {
         return Err("a load balancer does not have its latest assignment".to_owned());
     }

@@ -1,18 +1,22 @@
-//! Moves and backups of volumes, and drains that take them along. [`operations::next`] decides the steps of an
+//! Moves, backups and restores of volumes, and drains that take them along. [`operations::next`] decides the steps of an
 //! operation: only the transfer of files is simulated.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use scheduler::control_plane::command::{Command, CopyStep};
-use scheduler::operations::{self, Event, Step};
+use scheduler::operations::{self, Event, Step, backup};
 use scheduler::reconcile::volume_copies;
 use scheduler::state::State;
+use wharfie_model::backup::{
+    BackupStatus, BackupTrigger, Repository, RepositoryAccess, Snapshot, SnapshotMark,
+};
+use wharfie_model::cluster::Secret;
 use wharfie_model::id::NodeId;
-use wharfie_model::operation::{Failure, Goal, Operation, OperationId, Stage};
+use wharfie_model::operation::{Failure, Goal, Operation, OperationId, Stage, VolumeRestore};
 use wharfie_model::volume::Volume;
 
-use crate::commands::node;
+use crate::commands::{self, node};
 use crate::machine::{EMPTY, Place};
 use crate::project::is_global_volume;
 use crate::sabotage::Sabotage;
@@ -20,6 +24,8 @@ use crate::world::{SECOND, World};
 
 /// How long a stage or a backup may take. A real worker waits for minutes.
 const TIMEOUT: u64 = 6 * SECOND;
+/// Long enough for other commands to arrive meanwhile.
+const UPLOAD_TIME: u64 = 3 * SECOND;
 
 #[derive(Default)]
 pub(crate) struct Copies {
@@ -41,11 +47,8 @@ struct Worker {
 
 /// Draws a move, a drain, their cancellation, or a backup. The leader refuses the moves that are not possible.
 pub(crate) fn begin(world: &mut World, number: u64) -> Option<Command> {
+    let volume = draw_volume(world)?;
     let state = &world.committed;
-    let is_candidate =
-        |it: &&Arc<Volume>| it.copies.is_created() && !is_global_volume(&it.spec.name);
-    let volumes: Vec<_> = state.volumes.values().filter(is_candidate).collect();
-    let volume = volumes.get(world.random.index(volumes.len()))?;
     let name = volume.spec.name.clone();
     let to = node(world.random.index(world.hosts.len()));
     let volumes = vec![name.clone()];
@@ -72,8 +75,80 @@ pub(crate) fn begin(world: &mut World, number: u64) -> Option<Command> {
         None => Command::CopyVolume {
             volume: name,
             copy: format!("copy{number}"),
-            step: CopyStep::Begin { to: None },
+            step: CopyStep::BeginBackup {
+                others: Vec::new(),
+                is_overdue: number.is_multiple_of(2),
+            },
         },
+    })
+}
+
+/// Draws an operation that needs the repository, or one for it to overlap with.
+pub(crate) fn overlap(world: &mut World, number: u64) -> Command {
+    if world.committed.repository.is_none() {
+        return set_repository();
+    }
+    let start = |goal| Command::StartOperation { goal };
+    let drawn = draw_volume(world).and_then(|volume| {
+        let (state, volumes) = (&world.committed, vec![volume.spec.name.clone()]);
+        let back_up = |trigger| {
+            let planned = backup::plan(state, &volumes, trigger).ok()?;
+            Some(start(Goal::Backup(planned)))
+        };
+        match world.random.index(8) {
+            0 | 1 => back_up(BackupTrigger::Schedule),
+            2 => back_up(BackupTrigger::User),
+            3 => Some(Command::CancelBackups { volumes }),
+            4 => restore(state, &volume).map(start),
+            5 | 6 => begin(world, number),
+            _ => None,
+        }
+    });
+    drawn.unwrap_or_else(|| commands::rebalance(number))
+}
+
+fn draw_volume(world: &mut World) -> Option<Arc<Volume>> {
+    let is_candidate =
+        |volume: &&Arc<Volume>| volume.copies.is_created() && !is_global_volume(&volume.spec.name);
+    let volumes = Vec::from_iter(world.committed.volumes.values().filter(is_candidate));
+    let volume = volumes.get(world.random.index(volumes.len()))?;
+    Some(Arc::clone(volume))
+}
+
+fn set_repository() -> Command {
+    let secret = || Secret::new("secret");
+    let access = RepositoryAccess {
+        location: secret(),
+        password: secret(),
+        key: None,
+        environment: BTreeMap::new(),
+        node: None,
+    };
+    let repository = Some(Box::new(Repository {
+        id: "repository".to_owned(),
+        access,
+        passphrase: secret(),
+        status: BackupStatus::default(),
+    }));
+    Command::SetRepository { repository }
+}
+
+/// Returns a restore in place. Its snapshot has the data that the containers leave, so the ledger expects no other.
+fn restore(state: &State, volume: &Volume) -> Option<Goal> {
+    let (name, node) = (&volume.spec.name, volume.node()?);
+    let restore = VolumeRestore {
+        snapshot: SnapshotMark {
+            id: "snapshot".to_owned(),
+            at: state.at,
+        },
+        source: name.clone(),
+        node: node.clone(),
+        former_node: Some(node.clone()),
+        overwrites: true,
+    };
+    Some(Goal::Restore {
+        repository: state.repository.as_ref()?.id.clone(),
+        volumes: [(name.clone(), restore)].into(),
     })
 }
 
@@ -140,7 +215,13 @@ fn work(world: &mut World, state: &State, operation: &Operation) -> Option<Event
             worker.is_prepared = true;
             None
         }
-        Step::Wait | Step::Settle | Step::Snapshot => None,
+        Step::Wait | Step::Settle => None,
+        Step::Snapshot if now < worker.since + UPLOAD_TIME => None,
+        Step::Snapshot => Some(Event::BackedUp(Snapshot {
+            id: operation.id.0.to_string(),
+            at: state.at,
+            ..Snapshot::default()
+        })),
         Step::Stop => Some(Event::Prepared(BTreeMap::new())),
         Step::Report(event) => Some(event),
         Step::Transfer => transfer(world, state, &operation.goal).map(|()| Event::Transferred),
@@ -156,6 +237,10 @@ pub(crate) fn observe(world: &mut World, before: &State, after: &State) {
         let copy = before.volumes.get(name).and_then(|old| old.copy.as_ref());
         let target = copy.and_then(|copy| copy.to.as_ref());
         if let Some(to) = target.filter(|to| volume.node() == Some(*to))
+            && before
+                .volumes
+                .get(name)
+                .is_some_and(|old| old.node() != Some(to))
             && let Some(to) = world.host_with(to)
         {
             world.ledger.record_move(name, to);
@@ -165,6 +250,9 @@ pub(crate) fn observe(world: &mut World, before: &State, after: &State) {
 
 /// Copies the volumes of a move to their new host. Returns `None` if that is not possible now.
 fn transfer(world: &World, state: &State, goal: &Goal) -> Option<()> {
+    if let Goal::Restore { .. } = goal {
+        return Some(());
+    }
     let Goal::Move { sources, to, .. } = goal else {
         unreachable!("no other goal that is drawn has a transfer");
     };

@@ -228,6 +228,8 @@ pub(crate) struct World {
     pub(crate) last_leader: Option<usize>,
     /// Whether users rebalance. It is not drawn, so that the other seeds keep the races that they once found.
     rebalances: bool,
+    /// Whether backups, restores, moves and rebalancings overlap. It is not drawn either.
+    uses_repository: bool,
 }
 
 /// The statistics of a run.
@@ -284,6 +286,7 @@ impl World {
         let mut world = Self {
             heartbeats_sent: 0,
             rebalances: seed % 8 == 2,
+            uses_repository: matches!(seed % 8, 3 | 5),
             newest_heartbeats: BTreeMap::new(),
             now: 0,
             sequence: 0,

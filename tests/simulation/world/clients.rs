@@ -50,6 +50,9 @@ impl World {
         let is_copy = self.project.choices.uses("copies") && self.random.happens(250);
         let command = match is_copy.then(|| copies::begin(self, number)).flatten() {
             Some(copy) => copy.into(),
+            None if self.uses_repository && self.random.happens(500) => {
+                copies::overlap(self, number).into()
+            }
             None if self.rebalances && number.is_multiple_of(3) => {
                 commands::rebalance(number).into()
             }
