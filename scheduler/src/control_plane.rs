@@ -960,6 +960,7 @@ fn dispatch(draft: &mut Draft<'_>, command: Command) -> Result<Reply, CommandErr
         Command::CancelDeployments { stack, services } => {
             Ok(operation::deploy::cancel(draft, &stack, &services))
         }
+        Command::CancelBackups { volumes } => operation::backup::cancel(draft, &volumes),
         Command::CancelDrain { node } => operation::cancel_drain(draft, &node),
         Command::CancelOperations { volumes } => operation::cancel(draft, &volumes),
         Command::SetPlugin {
@@ -1044,7 +1045,6 @@ fn dispatch(draft: &mut Draft<'_>, command: Command) -> Result<Reply, CommandErr
             public_key,
         } => cluster::rotate_node_key(draft, &node, &replaces, public_key),
         Command::Source { name, command } => sources::execute(draft, name, command),
-        Command::Rebalance { targets } => rebalance::start(draft, &targets),
         Command::UpdateCluster { update } => cluster::update_settings(draft, &update),
         Command::CreateUiToken {
             name,

@@ -7,6 +7,7 @@
 //! Prepared data belongs to the worker's connections, and is lost with them. A new leader therefore prepares again,
 //! whatever the stage, while the containers stay held.
 
+pub mod backup;
 pub(crate) mod drain;
 pub mod moves;
 
@@ -14,7 +15,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use wharfie_model::backup::LocalSnapshot;
+use wharfie_model::backup::{LocalSnapshot, Snapshot};
 use wharfie_model::id::{ContainerId, NodeId};
 use wharfie_model::node::{Availability, Node, NodeState};
 use wharfie_model::operation::{Failure, Goal, Interrupted, Operation, Outcome, Stage};
@@ -43,6 +44,8 @@ pub enum Step {
     Transfer,
     /// Waits for the containers, pauses those that were paused, and reports [`Event::Resumed`].
     Resume,
+    /// Takes the snapshot of a backup, and reports [`Event::BackedUp`].
+    Snapshot,
     Done,
 }
 
@@ -61,6 +64,7 @@ pub enum Event {
     Stopped,
     Transferred,
     Resumed,
+    BackedUp(Snapshot),
     /// A drain can begin its next move, or has none left. The leader decides that again.
     Unblocked,
     Failed(Failure),
@@ -75,6 +79,13 @@ pub fn next(state: &State, operation: &Operation, is_prepared: bool) -> Step {
         let rollback = on_stack(state, &request.definition.name);
         let must_wait = rollback.is_some_and(|row| row.stage == Stage::Transferring);
         return if must_wait { Step::Wait } else { Step::Stage };
+    }
+    if let Some(backup) = operation.goal.backup().filter(|_| operation.is_active()) {
+        return backup::next(state, operation.id, backup);
+    }
+    // The scheduler executes its moves, and stores the outcome with the last one.
+    if matches!(operation.goal, Goal::Rebalance { .. }) && operation.is_active() {
+        return Step::Wait;
     }
     let drained = operation
         .goal
@@ -116,6 +127,9 @@ pub fn failure(state: &State, operation: &Operation) -> Option<Failure> {
         return None;
     }
     let goal = &operation.goal;
+    if let Some(backup) = goal.backup() {
+        return backup::failure(state, backup);
+    }
     let of_node = goal
         .nodes()
         .into_iter()
@@ -169,7 +183,7 @@ pub fn active(state: &State) -> impl Iterator<Item = &Arc<Operation>> {
     state.operations.iter().filter(|row| row.is_active())
 }
 
-/// Returns the active operations on any of these volumes.
+/// Returns the active operations that move or replace any of these volumes.
 pub fn claiming(state: &State, volumes: &[String]) -> Vec<Arc<Operation>> {
     let claims = |row: &&Arc<Operation>| {
         let own = row.goal.destinations();
@@ -253,9 +267,11 @@ pub(crate) fn one_offs(state: &State, goal: &Goal) -> Vec<Arc<Task>> {
 pub fn affected(state: &State, goal: &Goal) -> Vec<Arc<Task>> {
     let of_volumes = goal.destinations().into_keys().flat_map(|name| match goal {
         Goal::Move { to, .. } => volume_copies::moving(state, name, to),
-        Goal::Restore { .. } | Goal::Rollback { .. } | Goal::Drain { .. } | Goal::Deploy { .. } => {
-            volume_copies::users(state, name)
-        }
+        Goal::Restore { .. }
+        | Goal::Rollback { .. }
+        | Goal::Drain { .. }
+        | Goal::Backup(_)
+        | Goal::Rebalance { .. } | Goal::Deploy { .. } => volume_copies::users(state, name),
     });
     let of_stack = goal
         .stack()

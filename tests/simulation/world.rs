@@ -230,6 +230,8 @@ pub(crate) struct World {
     rebalances: bool,
     /// Whether deployments bring new images, which are pulled before they are applied. It is not drawn either.
     pulls_images: bool,
+    /// Whether backups, restores, moves and rebalancings overlap. It is not drawn either.
+    uses_repository: bool,
 }
 
 /// The statistics of a run.
@@ -286,7 +288,8 @@ impl World {
         let mut world = Self {
             heartbeats_sent: 0,
             rebalances: seed % 8 == 2,
-            pulls_images: matches!(seed % 8, 3 | 5 | 6),
+            pulls_images: matches!(seed % 8, 5 | 6),
+            uses_repository: matches!(seed % 8, 3 | 5),
             newest_heartbeats: BTreeMap::new(),
             now: 0,
             sequence: 0,

@@ -220,7 +220,7 @@ pub enum Command {
         name: String,
         node: NodeId,
     },
-    /// `volume move`, `volume restore` from the repository, and `rollback --with-data`.
+    /// Begins an operation, such as `volume move` or `volume snapshot`.
     StartOperation {
         goal: Goal,
     },
@@ -237,6 +237,10 @@ pub enum Command {
     CancelDeployments {
         stack: String,
         services: Vec<String>,
+    },
+    /// Ctrl-C: cancels the backups that users have begun for any of these volumes. An empty list means all volumes.
+    CancelBackups {
+        volumes: Vec<String>,
     },
     /// Cancels the drain that moves this node's volumes.
     CancelDrain {
@@ -361,11 +365,6 @@ pub enum Command {
         replaces: String,
         public_key: String,
     },
-    /// `rebalance`: spreads running containers over the nodes again.
-    Rebalance {
-        /// Each is `STACK` or `STACK/SERVICE`; an empty list means all stacks.
-        targets: Vec<String>,
-    },
     /// `cluster update`
     UpdateCluster {
         update: ClusterUpdate,
@@ -472,6 +471,13 @@ pub enum CopyStep {
     Begin {
         /// The destination node; `None` for a backup.
         to: Option<NodeId>,
+    },
+    /// Begins a backup of this volume and of others, unless it is not their
+    /// [turn](crate::reconcile::disruption::turn_of_backup).
+    BeginBackup {
+        others: Vec<String>,
+        /// Whether it has waited long enough for a replica that is starting.
+        is_overdue: bool,
     },
     /// Renews the lease. Must be repeated within
     /// [`COPY_LEASE`](crate::reconcile::volume_copies::COPY_LEASE), or the copy fails.

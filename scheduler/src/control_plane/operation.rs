@@ -3,8 +3,10 @@
 //! An operation holds its containers with a [copy](volume_copy) that has no lease. Everything that its success changes is
 //! part of one command: the volumes, the history, and for a rollback the definitions.
 
+pub(super) mod backup;
 pub(super) mod deploy;
 mod drain;
+mod rebalance;
 mod rollback;
 
 use std::collections::BTreeMap;
@@ -30,6 +32,9 @@ pub(super) fn start(draft: &mut Draft<'_>, goal: Goal) -> Result<Reply, CommandE
         && let Some(reply) = deploy::apply_unless_pending(draft, request)?
     {
         return Ok(reply);
+    }
+    if let Goal::Rebalance { targets } = goal {
+        return rebalance::start(draft, targets);
     }
     let same = operations::active(draft.state()).find(|row| is_same(&row.goal, &goal));
     let Some(same) = same.cloned() else {
@@ -60,6 +65,8 @@ fn begin(draft: &mut Draft<'_>, goal: Goal) -> Result<OperationId, CommandError>
         services: [].into(),
         drain: DrainProgress::default(),
         applied: None,
+        snapshot: None,
+        moves: Vec::new(),
     };
     if let Some(node) = operation.goal.drained_node().cloned() {
         drain::pause(draft, &mut operation, &node)?;
@@ -74,15 +81,19 @@ fn begin(draft: &mut Draft<'_>, goal: Goal) -> Result<OperationId, CommandError>
     Ok(id)
 }
 
-/// Another user may repeat a rollback, and a node may get another name.
+/// Another user may repeat a rollback, and a node may get another name. Each backup takes a snapshot of its own.
 fn is_same(one: &Goal, other: &Goal) -> bool {
     let target = |goal: &Goal| match goal {
         Goal::Rollback {
             stack, deployment, ..
         } => Some((stack.clone(), *deployment)),
-        Goal::Move { .. } | Goal::Restore { .. } | Goal::Drain { .. } | Goal::Deploy { .. } => None,
+        Goal::Move { .. }
+        | Goal::Restore { .. }
+        | Goal::Drain { .. }
+        | Goal::Backup(_)
+        | Goal::Rebalance { .. } | Goal::Deploy { .. } => None,
     };
-    one == other
+    one == other && one.backup().is_none()
         || target(one).is_some() && target(one) == target(other)
         || one.drained_node().is_some() && one.drained_node() == other.drained_node()
 }
@@ -155,6 +166,9 @@ pub(super) fn advance(
                 drain::proceed(draft, operation, &node)?;
             }
         }
+        (Event::BackedUp(snapshot), Stage::Preparing) => {
+            backup::succeed(draft, operation, snapshot)
+        }
         (Event::Transferred, Stage::Transferring) => finish(draft, operation)?,
         (Event::Resumed, Stage::Resuming(outcome)) => {
             operation.interrupted.clear();
@@ -169,6 +183,7 @@ pub(super) fn advance(
             | Event::Stopped
             | Event::Transferred
             | Event::Resumed
+            | Event::BackedUp(_)
             | Event::Unblocked
             | Event::Failed(_),
             _,
@@ -193,7 +208,10 @@ pub(super) fn after_command(draft: &mut Draft<'_>, before: &State) -> Result<(),
         if operation.stage != Stage::Preparing && one_offs(draft.state()) > one_offs(before) {
             return Err(refusal(&operation));
         }
-        if operation.goal.stack().is_some_and(has_changed) {
+        let is_superseded = |planned| backup::is_superseded(before, draft.state(), planned);
+        if operation.goal.stack().is_some_and(has_changed)
+            || operation.goal.backup().is_some_and(is_superseded)
+        {
             give_way(draft, &operation, Outcome::Superseded)?;
         } else if (operations::has_lost_copy(draft.state(), &operation)
             || operations::closed_destination(draft.state(), &operation).is_some())
@@ -239,6 +257,8 @@ fn stop(draft: &mut Draft<'_>, mut operation: Operation) -> Result<(), CommandEr
             snapshots,
             ..
         } => operation.services = rollback::check(draft.state(), stack, *deployment, snapshots)?,
+        Goal::Backup(planned) => return backup::admit(draft.state(), planned),
+        Goal::Rebalance { .. } => return Ok(()),
         // Its moves hold the containers.
         Goal::Drain { .. } => return Ok(()),
         // Its rollout replaces them.
@@ -309,7 +329,7 @@ fn finish(draft: &mut Draft<'_>, mut operation: Operation) -> Result<(), Command
             // The earlier version starts afresh.
             operation.interrupted.clear();
         }
-        Goal::Drain { .. } | Goal::Deploy { .. } => {}
+        Goal::Drain { .. } | Goal::Backup(_) | Goal::Rebalance { .. } | Goal::Deploy { .. } => {}
     }
     conclude(draft, operation, outcome);
     Ok(())
@@ -395,11 +415,16 @@ fn fail(
             failure.hint =
                 Some("The data may have been replaced already. Repeat the restore.".into());
         }
+        Goal::Backup(planned) => {
+            let outcome = backup::fail(draft, planned, failure);
+            conclude(draft, operation.clone(), outcome);
+            return Ok(());
+        }
         Goal::Rollback { .. }
         | Goal::Restore { .. }
         | Goal::Move { .. }
         | Goal::Drain { .. }
-        | Goal::Deploy { .. } => {}
+        | Goal::Rebalance { .. } | Goal::Deploy { .. } => {}
     }
     volume_copies::abort(draft, &operation.id.copy());
     conclude(draft, operation.clone(), Outcome::Failed(failure));

@@ -1,6 +1,7 @@
 //! Tests container placement, and how containers move when nodes change.
 
 mod autoscale;
+mod backup_operations;
 mod backups;
 mod canaries;
 mod colocation;
@@ -22,6 +23,7 @@ mod outages;
 mod overlapping_commands;
 mod pending_deployments;
 mod published_ports;
+mod quiesce;
 mod rebalance;
 mod restarts;
 mod rollouts;

@@ -1,5 +1,4 @@
-//! Waits for an operation, such as a move, a restore or a deployment. The cluster completes it even if the client goes away, so Ctrl-C
-//! has to cancel it.
+//! Waits for an operation. The cluster completes it even if the client goes away, so Ctrl-C has to cancel it.
 
 use hyper::Method;
 use wharfie_client::{ApiError, Client};

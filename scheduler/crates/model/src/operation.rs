@@ -1,4 +1,4 @@
-//! An operation: a move, a restore or a rollback of data, or a drain with volumes, which the leader carries out in stages.
+//! An operation: work that the leader carries out in stages, such as a move or a backup of volumes.
 //!
 //! ```text
 //!                            Stalled
@@ -16,12 +16,14 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::backup::{LocalSnapshot, SnapshotMark};
+use super::backup::{LocalSnapshot, Snapshot, SnapshotMark, VolumeBackup};
 use super::id::{ContainerId, NodeId, TaskId};
 use super::pending_deployment::{AppliedDeployment, PendingDeployment};
+use super::rebalance::AwaitedMove;
 
 /// Operations are numbered in the order in which they begin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(transparent)]
 pub struct OperationId(pub u64);
 
@@ -49,6 +51,12 @@ pub struct Operation {
     /// Set when a [`Goal::Deploy`] has succeeded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub applied: Option<Box<AppliedDeployment>>,
+    /// What a [`Goal::Backup`] has stored in the repository.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub snapshot: Option<Snapshot>,
+    /// The moves of a [`Goal::Rebalance`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub moves: Vec<AwaitedMove>,
 }
 
 impl Operation {
@@ -99,6 +107,13 @@ pub enum Goal {
         /// By the volume that gets the data.
         volumes: BTreeMap<String, VolumeRestore>,
     },
+    /// A snapshot in the backup repository. It holds no container, and is [`Stage::Preparing`] until it ends.
+    Backup(VolumeBackup),
+    /// `rebalance`. It is [`Stage::Preparing`] while the scheduler gives slots their successors on other nodes.
+    Rebalance {
+        /// Each is `STACK` or `STACK/SERVICE`; an empty list means all stacks.
+        targets: Vec<String>,
+    },
     /// `rollback --with-data`
     Rollback {
         stack: String,
@@ -144,11 +159,11 @@ impl Goal {
             Self::Rollback { snapshots, .. } => {
                 (snapshots.iter().map(|(name, local)| (name, &local.node))).collect()
             }
-            Self::Drain { .. } | Self::Deploy { .. } => BTreeMap::new(),
+            Self::Drain { .. } | Self::Backup(_) | Self::Rebalance { .. } | Self::Deploy { .. } => BTreeMap::new(),
         }
     }
 
-    /// Returns the names of the volumes.
+    /// Returns the names of the volumes that get data.
     pub fn volumes(&self) -> Vec<String> {
         self.destinations().into_keys().cloned().collect()
     }
@@ -163,13 +178,21 @@ impl Goal {
         nodes
     }
 
+    pub fn backup(&self) -> Option<&VolumeBackup> {
+        let Self::Backup(backup) = self else {
+            return None;
+        };
+        Some(backup)
+    }
+
     pub fn drained_node(&self) -> Option<&NodeId> {
         match self {
             Self::Drain { node, .. } => Some(node),
             Self::Move { .. }
             | Self::Restore { .. }
             | Self::Rollback { .. }
-            | Self::Deploy { .. } => None,
+            | Self::Backup(_)
+            | Self::Rebalance { .. } | Self::Deploy { .. } => None,
         }
     }
 
@@ -177,9 +200,11 @@ impl Goal {
     pub fn stack(&self) -> Option<&str> {
         match self {
             Self::Rollback { stack, .. } => Some(stack),
-            Self::Move { .. } | Self::Restore { .. } | Self::Drain { .. } | Self::Deploy { .. } => {
-                None
-            }
+            Self::Move { .. }
+            | Self::Restore { .. }
+            | Self::Drain { .. }
+            | Self::Backup(_)
+            | Self::Rebalance { .. } | Self::Deploy { .. } => None,
         }
     }
 }
@@ -196,6 +221,8 @@ impl fmt::Display for Goal {
         match self {
             Self::Move { .. } => write!(f, "the move of {noun} {}", volumes.join(", ")),
             Self::Restore { .. } => write!(f, "the restore of {noun} {}", volumes.join(", ")),
+            Self::Rebalance { .. } => f.write_str("the rebalancing"),
+            Self::Backup(backup) => write!(f, "the backup of {}", backup.volumes().join(", ")),
             Self::Rollback { stack, .. } => {
                 write!(f, "the rollback of project {stack} with its data")
             }
@@ -257,6 +284,7 @@ pub enum Stage {
 
 /// The result of an operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
     Succeeded,
@@ -269,6 +297,7 @@ pub enum Outcome {
 
 /// An error for people: no decision depends on its text.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Failure {
     pub message: String,
     /// What to do.

@@ -70,6 +70,8 @@ impl Payload {
             Goal::Drain { .. } => {}
             // It holds no container, and has a step of its own.
             Goal::Deploy { .. } => {}
+            // Nothing is brought to a node.
+            Goal::Backup(_) | Goal::Rebalance { .. } => {}
         }
         let mut fetched = Vec::new();
         for (node, sources) in downloads {
