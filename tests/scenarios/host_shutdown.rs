@@ -136,3 +136,67 @@ fn a_leader_that_shuts_down_hands_over_its_containers_and_its_leadership_first()
         is_eligible.then_some(()).ok_or_else(|| ran.to_string())
     });
 }
+
+/// One program exits with code 0 when it is stopped, and the other with the code of its signal.
+const WITHOUT_POLICY: &str = r#"
+services:
+  graceful:
+    image: busybox:1.35
+    command: sh -c 'trap "exit 0" TERM; touch /ready; while :; do sleep 0.1; done'
+    healthcheck: {test: [CMD, test, -e, /ready], interval: 100ms, retries: 600}
+    deploy: {placement: {constraints: [node.hostname == node0]}}
+  signaled:
+    image: busybox:1.35
+    init: true
+    command: sleep 1000
+    deploy: {placement: {constraints: [node.hostname == node1]}}
+  finished:
+    image: busybox:1.35
+    command: sh -c 'echo ran; [ -e /ran ] && exec sleep 1000; touch /ran'
+    deploy: {placement: {constraints: [node.hostname == node0]}}
+"#;
+
+#[test]
+fn services_without_a_restart_policy_come_back_after_a_reboot_of_all_hosts() {
+    let mut cluster = Cluster::of(1, 1);
+    let run = |cluster: &Cluster| {
+        cluster.within(secs(60), "both servers run, and nothing else", || {
+            let ran = cluster.host(0).wharfie("-p app ps --services");
+            let running = cluster
+                .host(0)
+                .wharfie("-p app ps --services --status running");
+            (ran.stdout == "graceful\nsignaled\n" && running.stdout == ran.stdout)
+                .then_some(())
+                .ok_or_else(|| ran.to_string())
+        });
+    };
+    let pids = |cluster: &Cluster| {
+        [(0, "app-graceful-1"), (1, "app-signaled-1")]
+            .map(|(host, name)| cluster.pid_of(host, name))
+    };
+    let host = cluster.host(0);
+    host.compose("app", WITHOUT_POLICY, "up -d --wait graceful signaled")
+        .succeeds();
+    host.compose("app", WITHOUT_POLICY, "up finished")
+        .succeeds();
+    run(&cluster);
+    let before = pids(&cluster);
+
+    // The manager goes first, so the worker can tell nobody.
+    for index in [0, 1] {
+        stop_unit(cluster.host(index), "stopping");
+        cluster.power_off(index);
+    }
+    for index in [0, 1] {
+        cluster.power_on(index);
+    }
+    cluster.within(secs(60), "both servers have new processes", || {
+        let after = pids(&cluster);
+        let is_new = |index: usize| after[index].is_some() && after[index] != before[index];
+        (is_new(0) && is_new(1))
+            .then_some(())
+            .ok_or_else(|| format!("{after:?}"))
+    });
+    run(&cluster);
+    assert_eq!(cluster.host(0).logs("app", "finished"), "ran\n");
+}

@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 use wharfie_model::assignment::Assignment;
 use wharfie_node::{HostShutdown, ManagerLink};
+use wharfie_runtime::Containers;
 
 /// Timeout for the handover, long enough for a few steps of a rolling replacement with health
 /// checks.
@@ -30,6 +31,7 @@ const EXIT_DELAY: Duration = Duration::from_secs(10);
 /// The channels that the shutdown watches.
 pub(super) struct ShutdownChannels {
     pub(super) stages: HostShutdown,
+    pub(super) containers: Arc<Containers>,
     pub(super) assignment_rx: watch::Receiver<Arc<Assignment>>,
     pub(super) manager_link_rx: watch::Receiver<ManagerLink>,
     pub(super) raft_status_rx: watch::Receiver<Arc<RaftStatus>>,
@@ -53,6 +55,7 @@ pub(super) async fn run(mut channels: ShutdownChannels) {
         hand_over(&mut channels).await;
     }
     info!("the host is shutting down: stopping containers");
+    channels.containers.begin_host_shutdown().await;
     channels.stages.stopping.cancel();
     channels.stages.stopped.cancelled().await;
     info!("all containers have stopped");

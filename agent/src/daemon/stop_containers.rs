@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Containers keep their files, and the state does not change. When the daemon next starts, it
-//! finds exited containers and restarts them according to their restart policies.
+//! finds exited containers, and treats them as after a reboot.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,6 +48,7 @@ pub async fn stop_containers(config: &DaemonConfig, limit: Duration) -> Result<(
     // Nothing else waits for the exits, which are far fewer than the channel holds.
     let (containers, _exit_event_rx) =
         Containers::open(&root.join("containers"), exec_root).await?;
+    containers.begin_host_shutdown().await;
     stop_all(&containers, limit).await?;
     remove_networks(config).await?;
     let secrets = Secrets::new(exec_root);

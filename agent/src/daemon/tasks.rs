@@ -279,6 +279,7 @@ impl Tasks {
         background.spawn(
             host_shutdown::run(ShutdownChannels {
                 stages: config.context.host_shutdown.clone(),
+                containers: containers.clone(),
                 assignment_rx: config.assignment_rx.clone(),
                 manager_link_rx: channels.manager_link_rx.clone(),
                 raft_status_rx: manager.raft_status(),

@@ -312,11 +312,8 @@ fn next_run(state: &State, task: &Task) -> Option<RerunCause> {
     if status.state == TaskState::Rejected && (retries_creation || may_succeed()) {
         status.state = TaskState::Failed;
     }
-    // The program has not failed. A cluster would have replaced the container if its host had stayed down.
-    let was_interrupted = status.is_due_to(ReasonCode::LeaseExpired)
-        || status.fault == Some(Fault::Unknown) && state.cluster.is_some();
-    if retries_creation || was_interrupted && !slot::must_not_repeat(state, task) {
-        policy.condition = RestartCondition::OnFailure;
+    if retries_creation || was_interrupted(state, &status) && !slot::must_not_repeat(state, task) {
+        policy.condition = RestartCondition::Always;
         policy.max_attempts = 0;
     }
     let next = decide(&policy, &status, tally)?;
@@ -324,6 +321,14 @@ fn next_run(state: &State, task: &Task) -> Option<RerunCause> {
         failures: next.failures,
         start_after: next.start_after,
     })
+}
+
+/// Returns whether a run has ended with its host or its lease. A cluster would have replaced the container if the host had
+/// stayed down, so it runs again whatever its policy. A single host follows the policy, as in Docker.
+fn was_interrupted(state: &State, status: &TaskStatus) -> bool {
+    let has_ended_with_host =
+        status.fault == Some(Fault::Unknown) || status.is_due_to(ReasonCode::HostShutdown);
+    status.is_due_to(ReasonCode::LeaseExpired) || has_ended_with_host && state.cluster.is_some()
 }
 
 /// Returns whether no node could create this container, which its slot needs, and another attempt

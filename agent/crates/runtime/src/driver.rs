@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::oci::{LinuxResources, Spec};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::sync::mpsc;
 use wharfie_model::id::{ContainerId, TaskId};
 use wharfie_model::run::Exit;
@@ -45,6 +45,7 @@ use crate::memfd_exe;
 mod attach;
 mod create;
 mod hidden_pause;
+mod host_shutdown;
 mod watch;
 
 pub use attach::AttachReservation;
@@ -69,6 +70,8 @@ pub struct Containers {
     hidden_pause_tx: tokio::sync::watch::Sender<BTreeSet<ContainerId>>,
     /// Containers with a run record whose shim has not written its state yet.
     creating: Mutex<BTreeSet<ContainerId>>,
+    /// Locked while a run record is written, so that [`Self::begin_host_shutdown`] misses none.
+    is_host_shutting_down: RwLock<bool>,
     pub(super) mount_locks: MountLocks,
     /// The clients that wait for a container to start.
     reserved: Mutex<Vec<attach::Reserved>>,
@@ -136,6 +139,7 @@ impl Containers {
                 freezer_tx: tokio::sync::watch::Sender::new(()),
                 hidden_pause_tx: tokio::sync::watch::Sender::default(),
                 creating: Mutex::default(),
+                is_host_shutting_down: RwLock::default(),
                 mount_locks: MountLocks::default(),
                 reserved: Mutex::default(),
                 durability: match purpose {
@@ -596,6 +600,7 @@ impl Containers {
             return observed(None, Phase::Prepared);
         };
         if let Some(exit) = self.exit(&directory, &task)? {
+            let exit = self.with_cause(id, &task, exit)?;
             return observed(Some(task), Phase::Ended(exit));
         }
         if let Some(state) = self.live_state(id)?.filter(|state| state.task == task) {

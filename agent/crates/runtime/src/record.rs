@@ -4,7 +4,7 @@
 //! |---|---|---|---|
 //! | `config.json` | container's directory | agent | the OCI configuration |
 //! | `bundle.json` | container's directory | agent | image, layers, log, stdin, stop signal |
-//! | `run.json` | container's directory | agent, before it starts a shim | the task of this run |
+//! | `run.json` | container's directory | agent, before it starts a shim | the task of this run, and whether the host's shutdown interrupts it |
 //! | `exit.json` | container's directory | shim, or the agent if the shim was lost | exit code and times |
 //! | `state.json` | exec directory (tmpfs) | shim | pids, start time, cgroup |
 //!
@@ -60,6 +60,9 @@ pub(super) struct RunRecord {
     /// The boot id of the host when the run began.
     #[serde(default)]
     pub(super) boot: String,
+    /// Whether the host began to shut down before the run ended.
+    #[serde(default)]
+    pub(super) is_interrupted: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -30,4 +30,6 @@ pub enum ReasonCode {
     NamespaceLost,
     /// The node could not reach the managers to renew the container's lease.
     LeaseExpired,
+    /// The node stopped the container, because its host was shutting down.
+    HostShutdown,
 }

@@ -18,7 +18,7 @@ pub struct Exit {
     pub finished_at: Timestamp,
     /// The reason why the program could not be started, or why its exit code is unknown.
     pub error: Option<String>,
-    /// The same reason, for decisions.
+    /// The same reason, or the host's shutdown, for decisions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error_code: Option<ReasonCode>,
 }

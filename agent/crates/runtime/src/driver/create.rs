@@ -139,13 +139,16 @@ impl Containers {
         // An earlier run whose shim was killed may have left its cgroup.
         Cgroup::at(&cgroup)?.remove()?;
         record::delete(&directory, record::EXIT).map_err(io_error("delete", &directory))?;
+        let is_host_shutting_down = self.is_host_shutting_down.read();
         let run = RunRecord {
             task: task.clone(),
             cgroup,
             boot: boot_id()?.to_owned(),
+            is_interrupted: *is_host_shutting_down,
         };
         record::write(&directory, record::RUN, &run, Durability::Atomic)
             .map_err(io_error("write", &directory.join(record::RUN)))?;
+        drop(is_host_shutting_down);
         let request = CreateRequest {
             id: id.clone(),
             task: task.clone(),
