@@ -195,13 +195,10 @@ pub(crate) fn predecessor(state: &State, service: &Service, task: &Task) -> Opti
             && is_live_on_ready_node(state, other)
     };
     let other = state.service_tasks(&service.id).find(is_in_the_way)?;
-    // A job's container does not expect anonymous volumes, but it gets those that are still there.
-    let takes_over_volumes =
-        other.status.anonymous_volumes && task.replaces.as_ref() == Some(&other.container);
     let runs_alone = rollout::update_order(service) == UpdateOrder::StopFirst
         || spec_of(state, task).is_some_and(|spec| spec.shared_resource().is_some())
-        || service.has_automatic_update() && (task.status.anonymous_volumes || takes_over_volumes)
-        || slot::is_one_shot(state, service);
+        || service.has_automatic_update() && task.status.anonymous_volumes
+        || slot::runs_once(state, service);
     runs_alone.then(|| format!("waiting for the previous container {} to stop", other.name))
 }
 

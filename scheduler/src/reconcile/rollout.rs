@@ -624,7 +624,7 @@ fn replace(draft: &mut Draft<'_>, service: &Service, slot: &Slot) {
     let is_start_first =
         !service.has_automatic_update() && order::of_service(service) == UpdateOrder::StartFirst;
     let starts_now = is_alone
-        || is_start_first && slot.still_serves()
+        || is_start_first && slot.still_serves() && !slot::runs_once(state, service)
         || slot::is_superseded_migration(state, service, owner);
     // An owner that cannot start now need not start later, only to be replaced.
     let loses_network = owner.attachments.iter().any(|attachment| {

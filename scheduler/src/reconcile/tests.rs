@@ -398,7 +398,7 @@ fn a_drain_repeats_no_container_of_a_job_that_finishes_in_time() {
     let stack = crate::control_plane::tests::world::stack("shop", "job v1 job 2/1");
     let options = crate::control_plane::command::DeployOptions::default();
     fleet.command(Command::Deploy { stack, options }).unwrap();
-    while fleet.shown() != "n1: job.1+ job.2 | n2:" {
+    while fleet.serving("job") != "2:v1" {
         assert!(fleet.turn(), "{}", fleet.shown());
     }
     fleet.node("n2", |node| node.availability = Availability::Active);

@@ -34,7 +34,7 @@ pub enum StopFirstReason {
     AnonymousVolume,
     Device,
     SharedNetwork,
-    /// Another service waits for its completion.
+    /// It is a job, or another service waits for its completion.
     OneShot,
     /// `max_replicas_per_node`.
     ReplicasPerNode,
@@ -63,7 +63,7 @@ impl fmt::Display for StopFirstReason {
             Self::Device => f.write_str("it uses a host device"),
             Self::SharedNetwork => f.write_str("it shares the network of another container"),
             Self::OneShot => {
-                f.write_str("two versions of a migration must not run at the same time")
+                f.write_str("a job or a migration must not run twice at the same time")
             }
             Self::ReplicasPerNode => f.write_str("its number of containers per node is limited"),
             Self::NoRoom(missing) => write!(f, "there is no capacity for both: {missing}"),

@@ -3,6 +3,7 @@
 //! ```text
 //! set in the file, or nothing is shared ──► start-first
 //! a resource that both would need ────────► stop-first
+//! a job or a migration ───────────────────► stop-first
 //! anonymous volumes, owner not prepared ──► stop-first
 //! ```
 //!
@@ -51,11 +52,11 @@ pub(super) fn reason(state: &State, service: &Service, slot: &Slot) -> Option<St
         .or_else(|| shared(&service.spec))
         // After a failed update, the slot's version is an older one.
         .or_else(|| shared(service.versions.get(&slot.version)?));
+    if reason.is_none() && !slot.old.is_empty() && slot::runs_once(state, service) {
+        return Some(StopFirstReason::OneShot);
+    }
     if reason.is_some() || !service.has_automatic_update() {
         return reason;
-    }
-    if !slot.old.is_empty() && slot::is_one_shot(state, service) {
-        return Some(StopFirstReason::OneShot);
     }
     let new = slot.new.as_ref()?;
     if let Some(network) = virtual_ip::lacking(state, service) {

@@ -100,11 +100,11 @@ fn is_unwanted(state: &State, service: &Service, slot: &Slot, new: &Task, cause:
                 && (!serves_alone(state, service, slot)
                     || owner.is_some_and(|owner| cannot_overlap(service, owner, new)))
         }
-        // Nothing is left to move, and the successor would repeat the work.
-        Cause::Move => {
-            held(slot) != Held::ForSuccessor
-                && owner.is_some_and(|owner| displaced.has_finished(owner))
-        }
+        // Nothing is left to move, and the successor would repeat the work. Under the hold, a failure only seems final.
+        Cause::Move => owner.is_some_and(|owner| {
+            displaced.has_finished(owner)
+                && (owner.status.state == TaskState::Complete || held(slot) != Held::ForSuccessor)
+        }),
     };
     is_stopped
         || is_outdated

@@ -38,6 +38,8 @@ pub(super) enum Fate {
     Crashes,
     /// The program exits with code 0 right after the start.
     Completes,
+    /// The program never exits by itself, even as a job.
+    Works,
     /// The health check never returns.
     Hangs,
     Unhealthy,
@@ -427,7 +429,9 @@ impl Fleet {
                 let key = (service.spec.name.clone(), node);
                 if fate == Some(Fate::Crashes) || self.failing.contains(&key) {
                     say(TaskState::Failed)
-                } else if service.is_job() || fate == Some(Fate::Completes) {
+                } else if service.is_job() && fate != Some(Fate::Works)
+                    || fate == Some(Fate::Completes)
+                {
                     say(TaskState::Complete)
                 } else {
                     None
