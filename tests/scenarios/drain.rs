@@ -95,6 +95,11 @@ fn a_drain_says_what_it_cannot_move() {
         .says("still running on node node0: alone");
     host.wharfie("container rm -f alone").succeeds();
     host.wharfie("node drain --wait node0").succeeds();
+    host.wharfie("container prune -f").succeeds();
+    for list in ["-p app ps", "container ls"] {
+        let listed = host.wharfie(list);
+        listed.says("ago (held)").never_says("Restarting");
+    }
     host.wharfie("-p app down -v").succeeds();
 }
 

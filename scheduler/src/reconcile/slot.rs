@@ -27,7 +27,7 @@ pub(crate) use self::roles::{
     successor_of,
 };
 pub use self::roles::{
-    is_owner, is_unprepared_successor, joined, last, named, owner, successor,
+    is_owner, is_unprepared_successor, joined, last, maintenance_hold, named, owner, successor,
     with_inherited_hostname,
 };
 pub(crate) use self::rows::{

@@ -13,7 +13,6 @@ use std::sync::Arc;
 
 use wharfie_model::dependency::{self, DependencyGraph};
 use wharfie_model::service::Service;
-use wharfie_model::slot::Hold;
 use wharfie_model::task::{DesiredState, Task, TaskState};
 
 use super::slot;
@@ -64,11 +63,7 @@ impl Dependents {
     /// Returns whether a direct or indirect dependent of the service has yet to stop for a drain or a copy.
     pub(super) fn are_suspending(&mut self, state: &State, service: &Service) -> bool {
         self.any_running(state, service, |other, task| {
-            let row = state.slot(&other.id, task.slot);
-            other.spec.name != service.spec.name
-                && row.is_some_and(|row| {
-                    matches!(row.holds.first(), Some(Hold::Drain | Hold::Copy(_)))
-                })
+            other.spec.name != service.spec.name && slot::maintenance_hold(state, task).is_some()
         })
     }
 

@@ -99,9 +99,9 @@ fn list(context: &Context) -> ApiResult<Json<Vec<StackSummary>>> {
             },
             containers: BTreeMap::new(),
         });
-        let runs = state.container_tasks(&container.id).map(AsRef::as_ref);
-        let phase = match Phase::of(runs, FreezerState::Thawed) {
+        let phase = match Phase::of(&state, &container.id, FreezerState::Thawed) {
             phase if phase.is_active() && state.is_status_stale(&container.task) => "unknown",
+            Phase::Held => "held",
             phase => phase.as_str(),
         };
         *summary.containers.entry(phase.to_owned()).or_default() += 1;

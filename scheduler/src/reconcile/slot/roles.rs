@@ -64,6 +64,12 @@ pub(crate) fn is_successor(state: &State, task: &Task) -> bool {
     successor.is_some_and(|(successor, _)| successor.container == task.container)
 }
 
+/// Returns the drain or the copy that keeps the owner of this task's slot from running.
+pub fn maintenance_hold<'a>(state: &'a State, task: &Task) -> Option<&'a Hold> {
+    let hold = state.slot(&task.service, task.slot)?.holds.first();
+    hold.filter(|hold| matches!(hold, Hold::Drain | Hold::Copy(_)))
+}
+
 /// Returns whether another run may follow this one: it is the latest run of the successor, or of an owner that is
 /// not making way for it.
 pub(crate) fn may_run_again(state: &State, task: &Task) -> bool {

@@ -40,6 +40,9 @@ pub struct ContainerSummary {
     /// The exit code of a container in the state `exited`. Not in Docker.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub exit_code: Option<i32>,
+    /// Whether the container is `exited` only until a drain or a copy ends. It then has no exit code. Not in Docker.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub held: bool,
     #[serde(deserialize_with = "null_is_default")]
     pub host_config: HostConfigSummary,
     #[serde(deserialize_with = "null_is_default")]
@@ -106,9 +109,9 @@ impl ContainerSummary {
         self.state == "paused"
     }
 
-    /// Returns whether the container is running, paused or waiting to restart.
+    /// Returns whether the container is running, paused or waiting to run again.
     pub fn is_active(&self) -> bool {
-        matches!(self.state.as_str(), "running" | "paused" | "restarting")
+        self.held || matches!(self.state.as_str(), "running" | "paused" | "restarting")
     }
 
     /// Returns whether the container was running when its node stopped responding.

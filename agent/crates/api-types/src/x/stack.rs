@@ -134,7 +134,7 @@ pub struct RunCreated {
 #[serde(default)]
 pub struct StackSummary {
     pub name: String,
-    /// The number of containers in each of Docker's states. Each sleeping service counts once as `asleep`.
+    /// The number of containers in each of Docker's states, or `held`. Each sleeping service counts once as `asleep`.
     pub containers: BTreeMap<String, u32>,
     pub config_files: Vec<String>,
 }

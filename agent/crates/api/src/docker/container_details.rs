@@ -332,6 +332,5 @@ pub(crate) async fn phase(context: &Context, state: &State, container: &Containe
 
 /// Returns a container's Docker state, given its freezer state.
 pub(super) fn phase_of(state: &State, container: &ContainerRef, freezer: FreezerState) -> Phase {
-    let runs = state.container_tasks(&container.id).map(AsRef::as_ref);
-    Phase::of(runs, freezer)
+    Phase::of(state, &container.id, freezer)
 }

@@ -83,7 +83,7 @@ pub(crate) async fn list(context: &Context, request: &ApiRequest) -> ApiResult {
         }
         let details = details.get(&container.id).unwrap_or(&no_details);
         let view = container_view(&state, container, details);
-        if !all && !view.phase.has_processes() && view.phase != Phase::Restarting {
+        if !all && !view.phase.is_active() && view.phase != Phase::Held {
             continue;
         }
         if !container_filters::matches(context, &filters, &view) {

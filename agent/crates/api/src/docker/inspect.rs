@@ -102,7 +102,8 @@ pub(crate) fn summary(view: &View<'_>) -> ContainerSummary {
     let status = if listed_state == Phase::STALE {
         "Unknown (node is not responding)".to_owned()
     } else {
-        view.phase.status_text(task, last_ended_run, view.now)
+        let run = view.container.current_run(view.state);
+        view.phase.status_text(run, last_ended_run, view.now)
     };
     let arguments: Vec<_> = process_arguments(view).into_iter().map(quoted).collect();
     ContainerSummary {
@@ -118,6 +119,7 @@ pub(crate) fn summary(view: &View<'_>) -> ContainerSummary {
         state: listed_state.to_owned(),
         status,
         exit_code: (view.phase == Phase::Exited).then(|| last_ended_run.map_or(0, shown_exit_code)),
+        held: view.phase == Phase::Held,
         host_config: HostConfigSummary {
             network_mode: host_config(view).network_mode,
             annotations: spec.annotations.clone(),
@@ -198,7 +200,7 @@ fn state(view: &View<'_>) -> ContainerState {
     let task = &view.container.task;
     let last_ended_run = view.container.last_ended_run(view.state);
     let run = match view.phase {
-        Phase::Running | Phase::Paused => task,
+        Phase::Running | Phase::Paused => view.container.current_run(view.state),
         _ => last_ended_run.unwrap_or(task),
     };
     let has_failed_to_start = run.status.started_at.is_none() && run.status.state.is_terminal();
@@ -212,7 +214,7 @@ fn state(view: &View<'_>) -> ContainerState {
         restarting: view.phase == Phase::Restarting,
         oom_killed: run.status.oom_killed,
         dead: false,
-        pid: task
+        pid: run
             .status
             .pid
             .filter(|_| view.phase.has_processes())

@@ -69,7 +69,7 @@ pub(crate) async fn stop(context: &Context, request: &ApiRequest, id: &str) -> A
     let state = context.state();
     let container = lookup::container(&state, id)?;
     match phase(context, &state, &container).await {
-        Phase::Running | Phase::Restarting => {}
+        Phase::Running | Phase::Restarting | Phase::Held => {}
         // A frozen process cannot handle a signal.
         Phase::Paused => thaw(context, &state, &container).await?,
         Phase::Created if is_start_pending(&state, &container) => {}
@@ -148,7 +148,8 @@ pub(crate) async fn kill(context: &Context, request: &ApiRequest, id: &str) -> A
     let name = request.params.get("signal").unwrap_or("KILL");
     let signal = parse_signal(name).map_err(|_| bad_request(format!("Invalid signal: {name}")))?;
     let phase = phase(context, &state, &container).await;
-    let ends_restarts = phase == Phase::Restarting && signal == nix::libc::SIGKILL;
+    let ends_restarts =
+        matches!(phase, Phase::Restarting | Phase::Held) && signal == nix::libc::SIGKILL;
     if !phase.has_processes() && !ends_restarts {
         let reason = format!("Container {} is not running", container.id);
         return Err(EngineError::Conflict(cannot_kill(&reason)));

@@ -11,7 +11,7 @@ use wharfie_model::container::ContainerSpec;
 use wharfie_model::id::ContainerId;
 use wharfie_model::network::Network;
 use wharfie_model::service::{Service, ServiceSpec};
-use wharfie_model::task::Task;
+use wharfie_model::task::{Task, TaskState};
 
 use crate::error::EngineError;
 
@@ -51,6 +51,13 @@ impl ContainerRef {
             .container_tasks(&self.id)
             .rev()
             .find(|task| task.status.finished_at.is_some())
+    }
+
+    /// Returns the run that is running, even if the next one already waits for its end, or otherwise the latest one.
+    pub(crate) fn current_run<'a>(&'a self, state: &'a State) -> &'a Arc<Task> {
+        let mut runs = state.container_tasks(&self.id).rev();
+        let running = runs.find(|run| run.status.state == TaskState::Running);
+        running.unwrap_or(&self.task)
     }
 }
 

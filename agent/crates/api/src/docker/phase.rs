@@ -5,6 +5,7 @@ use std::time::Duration;
 use scheduler::reconcile::slot;
 use scheduler::state::State;
 use wharfie_api_types::x::container::FreezerState;
+use wharfie_model::id::ContainerId;
 use wharfie_model::task::{DesiredState, HealthStatus, Task, TaskState};
 use wharfie_model::time::Timestamp;
 use wharfie_syntax::human;
@@ -15,6 +16,8 @@ pub(crate) enum Phase {
     Running,
     Paused,
     Restarting,
+    /// Stopped for a drain or a copy. Docker has no such state, so its clients see `exited`.
+    Held,
     Removing,
     Exited,
 }
@@ -35,11 +38,23 @@ impl Phase {
         "dead",
     ];
 
+    /// Returns the phase of a container.
+    pub(crate) fn of(state: &State, container: &ContainerId, freezer: FreezerState) -> Self {
+        let runs = || state.container_tasks(container).map(AsRef::as_ref);
+        let phase = Self::of_runs(runs(), freezer);
+        let is_held = |task: &Task| slot::maintenance_hold(state, task).is_some();
+        if phase != Self::Restarting || !runs().next_back().is_some_and(is_held) {
+            return phase;
+        }
+        // The next run exists as soon as the current one is told to stop.
+        match runs().find(|run| run.status.state == TaskState::Running) {
+            Some(stopping) => Self::of_runs([stopping].into_iter(), freezer),
+            None => Self::Held,
+        }
+    }
+
     /// Derives the phase from the runs of a container, oldest first.
-    pub(crate) fn of<'a>(
-        runs: impl DoubleEndedIterator<Item = &'a Task>,
-        freezer: FreezerState,
-    ) -> Self {
+    fn of_runs<'a>(runs: impl DoubleEndedIterator<Item = &'a Task>, freezer: FreezerState) -> Self {
         let mut runs = runs.rev();
         let Some(task) = runs.next() else {
             return Self::Removing;
@@ -86,7 +101,7 @@ impl Phase {
             Self::Paused => "paused",
             Self::Restarting => "restarting",
             Self::Removing => "removing",
-            Self::Exited => "exited",
+            Self::Held | Self::Exited => "exited",
         }
     }
 
@@ -131,6 +146,7 @@ impl Phase {
                 Some(health) => format!("Up {} ({})", uptime(), health_name(health)),
             },
             Self::Restarting => format!("Restarting ({exit_code}) {} ago", since_exit()),
+            Self::Held => format!("Exited ({exit_code}) {} ago (held)", since_exit()),
             Self::Exited => format!("Exited ({exit_code}) {} ago", since_exit()),
         }
     }
@@ -178,7 +194,7 @@ mod tests {
     fn a_container_that_never_ran_has_not_exited() {
         let state = draw("c shutdown");
         let ran = Task::clone(state.tasks.values().next().unwrap());
-        let phase = |runs: &[&Task]| Phase::of(runs.iter().copied(), FreezerState::Thawed);
+        let phase = |runs: &[&Task]| Phase::of_runs(runs.iter().copied(), FreezerState::Thawed);
         assert_eq!(phase(&[&ran]), Phase::Exited);
         for end in [TaskState::Shutdown, TaskState::Orphaned] {
             let mut unstarted = ran.clone();

@@ -61,9 +61,8 @@ async fn publish(context: &Context, kind: EventType, reclaimed: u64) {
 
 /// Returns whether the container has stopped and no client is about to start it.
 fn is_stopped(state: &State, container: &ContainerRef) -> bool {
-    let runs = state.container_tasks(&container.id).map(AsRef::as_ref);
     // A frozen container is not stopped either.
-    match Phase::of(runs, FreezerState::Thawed) {
+    match Phase::of(state, &container.id, FreezerState::Thawed) {
         Phase::Exited => true,
         // `run` creates a stack's container first and starts it only after its dependencies.
         Phase::Created => {
@@ -71,7 +70,7 @@ fn is_stopped(state: &State, container: &ContainerRef) -> bool {
             task.status.state.is_terminal()
                 || !container.service.is_one_off() && task.desired != DesiredState::Running
         }
-        Phase::Running | Phase::Paused | Phase::Restarting | Phase::Removing => false,
+        Phase::Running | Phase::Paused | Phase::Restarting | Phase::Held | Phase::Removing => false,
     }
 }
 

@@ -110,8 +110,7 @@ pub(crate) async fn info(context: &Context, request: &ApiRequest) -> ApiResult {
     let running = containers
         .iter()
         .filter(|container| {
-            let runs = state.container_tasks(&container.id).map(AsRef::as_ref);
-            Phase::of(runs, FreezerState::Thawed) == Phase::Running
+            Phase::of(&state, &container.id, FreezerState::Thawed) == Phase::Running
                 && !state.is_status_stale(&container.task)
         })
         .count();

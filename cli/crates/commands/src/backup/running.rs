@@ -27,7 +27,7 @@ impl RunningBefore {
     /// Lists the containers that mount one of these volumes or host paths. If `names` is empty, any
     /// mount matches.
     pub(crate) async fn list(client: &Client, names: &[String]) -> Result<Self, CliError> {
-        Self::matching(client, names, |it| it.state != "restarting").await
+        Self::matching(client, names, |container| !is_waiting(container)).await
     }
 
     /// Like [`Self::list`], but includes the containers that wait to run again, as on a drained node.
@@ -53,7 +53,7 @@ impl RunningBefore {
         Ok(Self {
             ids: users.clone().map(|it| it.id.clone()).collect(),
             healthy: (users.filter(|user| {
-                user.health_status() == Some(HealthStatus::Healthy) || user.state == "restarting"
+                user.health_status() == Some(HealthStatus::Healthy) || is_waiting(user)
             }))
             .map(|it| it.id.clone())
             .collect(),
@@ -106,4 +106,9 @@ impl RunningBefore {
         }
         Ok(containers.iter().any(|it| is_down(&it)))
     }
+}
+
+/// Returns whether a container waits to run again.
+fn is_waiting(container: &ContainerSummary) -> bool {
+    container.held || container.state == "restarting"
 }

@@ -74,7 +74,7 @@ impl Args {
             let runs = |state: &str| {
                 matches!(
                     state,
-                    "running" | "restarting" | "paused" | "unknown" | "asleep"
+                    "running" | "restarting" | "paused" | "unknown" | "held" | "asleep"
                 )
             };
             for stack in &mut stacks {

@@ -140,9 +140,7 @@ impl Args {
         let is_in_state = if states.peek().is_some() {
             states.any(|selected| selected.word() == state)
         } else {
-            self.all
-                || matches!(state, "running" | "restarting" | "paused" | "dead")
-                    && !container.is_one_off()
+            self.all || (container.is_active() || container.is_stale()) && !container.is_one_off()
         };
         let is_named =
             self.names.is_empty() || self.names.iter().any(|name| name == container.service());

@@ -148,5 +148,5 @@ fn awaited(containers: &[ContainerSummary]) -> Vec<ContainerSummary> {
 }
 
 fn has_exited(container: &ContainerSummary) -> bool {
-    container.state == "exited"
+    container.state == "exited" && !container.held
 }
