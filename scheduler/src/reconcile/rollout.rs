@@ -38,7 +38,7 @@ pub use self::progress::{RolloutProgress, progress};
 use self::slots::{RolloutMode, Slot, SlotState};
 pub(crate) use self::slots::{deadline, failure, may_take_over, proven_at};
 use super::gate::{self, Gate};
-use super::place::{self, AvoidedNodes, Displaced, IneligibleReason};
+use super::place::{self, Displaced, IneligibleReason};
 use super::{data, disruption, nodes, owners, slot};
 use crate::control_plane::steps;
 use crate::state::{Change, Draft, State, is_on_node};
@@ -524,8 +524,7 @@ fn store(draft: &mut Draft<'_>, mut service: Service) {
 }
 
 /// Starts as many slots as the parallelism allows, beginning with slots that have no serving
-/// container. Slots that cannot leave an unhealthy node come last, since a failure there pauses the
-/// update.
+/// container.
 fn start_slots(
     draft: &mut Draft<'_>,
     service: &Service,
@@ -572,14 +571,7 @@ fn start_slots(
     }
     let free = parallelism.saturating_sub(in_progress);
     let mut canaries = canaries_to_start(service, slots);
-    let (state, unhealthy) = (draft.state(), AvoidedNodes::unhealthy(draft.state()));
-    let is_likely_to_fail = |slot: &Slot| {
-        slot.owner.as_ref().is_some_and(|task| {
-            let avoidance = task.node.as_ref().and_then(|node| unhealthy.get(node));
-            avoidance.is_some() && nodes::is_bound(state, service, task)
-        })
-    };
-    waiting.sort_by_cached_key(|slot| (is_likely_to_fail(slot), slot.is_serving(), slot.number));
+    waiting.sort_by_key(|slot| (slot.is_serving(), slot.number));
     waiting.retain(|slot| {
         let may_start = canaries > 0 || slot.displaced.is_some();
         canaries = canaries.saturating_sub(1);

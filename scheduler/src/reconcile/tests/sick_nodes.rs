@@ -258,19 +258,6 @@ fn an_update_that_no_node_has_room_for_keeps_the_old_container_alone() {
 }
 
 #[test]
-fn a_full_disk_fails_a_global_update_only_after_the_other_nodes_have_it() {
-    let mut fleet = Fleet::new("n1\nn2\nn3");
-    fleet.up("web v1 global");
-    report(&mut fleet, "n1", full_disk(), 0);
-    fleet.rejecting.insert("n1", FULL);
-    fleet.up("web v2 global");
-    fleet.run(60);
-    assert_eq!(fleet.serving("web"), "1:v1 2:v2 3:v2");
-    let reason = fleet.rollout("web").reason.to_string();
-    assert!(reason.starts_with("container 1 on node n1: "), "{reason}");
-}
-
-#[test]
 fn containers_on_an_unresponsive_node_do_not_count_as_running() {
     let mut fleet = Fleet::new("n1\nn2");
     fleet.up("web v1 x2");
