@@ -18,6 +18,7 @@ pub mod shared_map;
 
 mod digest;
 mod index;
+mod memo;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 
@@ -52,6 +53,7 @@ use wharfie_model::unclean_stop::UncleanStop;
 use wharfie_model::volume::Volume;
 
 use self::index::Index;
+use self::memo::Memo;
 use self::resource_usage::{Claim, Load};
 use crate::control_plane::command::Reply;
 
@@ -143,6 +145,8 @@ pub struct State {
     answers: Arc<VecDeque<(RequestId, Reply)>>,
     #[serde(skip)]
     index: Index,
+    #[serde(skip)]
+    memo: Memo,
 }
 
 /// The batch was decided on another version of the state.
@@ -445,6 +449,7 @@ impl State {
     }
 
     fn apply_change(&mut self, change: &Change) {
+        self.memo.clear();
         match change {
             Change::SteadySince(at) => self.steady_since = *at,
             Change::SetCluster(row) => self.cluster = Some(row.clone()),

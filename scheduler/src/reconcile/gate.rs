@@ -80,8 +80,8 @@ impl Needs {
     }
 }
 
-/// The results of one search so far. With them, a search visits each service once for each depth, and not once for each
-/// path that leads to it.
+/// The results of all searches in one state. With them, each service is visited once for each depth, and not once for each
+/// path that leads to it, or for each dependent that asks.
 #[derive(Default)]
 struct Visited {
     conditions: BTreeMap<(ServiceId, Needs, usize), Gate>,
@@ -99,59 +99,45 @@ pub(super) fn pass(draft: &mut Draft<'_>) -> Vec<Arc<Task>> {
         .cloned()
         .collect();
     waiting.sort_by(|one, other| one.id.cmp(&other.id));
-    let leaving: Vec<Arc<Service>> = (state.unsettled_services())
+    let leaving: Vec<&Arc<Service>> = (state.unsettled_services())
         .filter(|service| service.removal.is_some() && has_live_container(state, service))
-        .cloned()
         .collect();
-    // The pass changes only the reasons of pending tasks, which no condition reads.
-    let mut visited = Visited::default();
+    // All tasks are checked before anything is written, so that they share their searches.
+    let reasons: Vec<Option<String>> = waiting
+        .iter()
+        .map(|task| reason_to_wait(state, task, &leaving))
+        .collect();
     let mut open = Vec::new();
-    for task in waiting {
-        if let Some(reason) = previous_run(draft.state(), &task) {
-            slot::wait(draft, &task, reason, None);
-            continue;
-        }
-        let Some(service) = draft.state().service_of(&task).cloned() else {
-            continue;
-        };
-        if let Some(reason) = predecessor(draft.state(), &service, &task) {
-            slot::wait(draft, &task, reason, None);
-            continue;
-        }
-        if let Some(former) = leaving.iter().find(|former| is_former(former, &service)) {
-            slot::wait(
-                draft,
-                &task,
-                format!("waiting for {former} to be removed"),
-                None,
-            );
-            continue;
-        }
-        if service.bars(&task) {
-            slot::wait(draft, &task, BARRED, None);
-            continue;
-        }
-        if is_exempt(draft.state(), &task) {
-            match creation::earlier_user_of_volume(draft.state(), &service, &task) {
-                Some(reason) => slot::wait(draft, &task, reason, None),
-                None => open.push(task.clone()),
-            }
-            continue;
-        }
-        let needs = Needs::of(draft.state(), &service, &task);
-        let state = draft.state();
-        let gate = check_dependencies(state, &service, needs, MAX_DEPENDENCY_DEPTH, &mut visited);
-        match &with_wave(&service, gate, || wave::of_task(state, &service, &task)) {
-            Gate::Open => open.push(task.clone()),
-            Gate::Failed(_) if task.waits_for == WaitsFor::UnfailedDependencies => {
-                open.push(task.clone())
-            }
-            Gate::Waiting(reason) | Gate::Failed(reason) => {
-                slot::wait(draft, &task, reason.clone(), None)
-            }
+    for (task, reason) in waiting.into_iter().zip(reasons) {
+        match reason {
+            Some(reason) => slot::wait(draft, &task, reason, None),
+            None => open.push(task),
         }
     }
     open
+}
+
+/// Returns why a task cannot be placed yet. `leaving` are the removed services that still run.
+fn reason_to_wait(state: &State, task: &Task, leaving: &[&Arc<Service>]) -> Option<String> {
+    let service = state.service_of(task)?;
+    let former = || {
+        let former = leaving.iter().find(|former| is_former(former, service))?;
+        Some(format!("waiting for {former} to be removed"))
+    };
+    let dependencies = || {
+        if is_exempt(state, task) && !service.bars(task) {
+            return creation::earlier_user_of_volume(state, service, task);
+        }
+        match gate_of_task(state, service, task) {
+            Gate::Open => None,
+            Gate::Waiting(reason) | Gate::Failed(reason) => Some(reason),
+        }
+    };
+    previous_run(state, task)
+        .map(str::to_owned)
+        .or_else(|| predecessor(state, service, task))
+        .or_else(former)
+        .or_else(dependencies)
 }
 
 /// Returns the reason to wait for the previous run: a container has only one run at a time.
@@ -326,8 +312,17 @@ fn gate_with(state: &State, service: &Service, needs: Needs) -> Gate {
     if needs.waits_for == WaitsFor::Nothing {
         return Gate::Open;
     }
-    let visited = &mut Visited::default();
-    match check_dependencies(state, service, needs, MAX_DEPENDENCY_DEPTH, visited) {
+    let search = |visited: &mut Visited| {
+        check_dependencies(state, service, needs, MAX_DEPENDENCY_DEPTH, visited)
+    };
+    // A caller may ask about a row that it has changed, or that is out of date.
+    let row = state.service(&service.id);
+    let gate = if row.is_some_and(|row| std::ptr::eq(&**row, service)) {
+        state.with_memo(search)
+    } else {
+        search(&mut Visited::default())
+    };
+    match gate {
         Gate::Failed(_) if needs.waits_for == WaitsFor::UnfailedDependencies => Gate::Open,
         gate => gate,
     }

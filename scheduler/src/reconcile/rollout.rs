@@ -255,7 +255,7 @@ fn remember_proven_runs(draft: &mut Draft<'_>, service: &Service, slots: &[Slot]
             let slot_state = slots::slot_state(state, service, slot, draft.now);
             matches!(slot_state, SlotState::Updated { .. })
         };
-        (nodes::is_bound(state, service, new) && is_updated()).then(|| new.id.clone())
+        (is_updated() && nodes::is_bound(state, service, new)).then(|| new.id.clone())
     };
     let proven_runs: BTreeSet<TaskId> = slots.iter().filter_map(proven_run).collect();
     if !proven_runs.is_subset(&service.rollout.proven_runs) {

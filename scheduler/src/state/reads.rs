@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use wharfie_model::time::Timestamp;
 
+use super::memo::Memo;
 use super::{SharedMap, State};
 
 /// The number of rows in [`Part::Head`].
@@ -107,6 +108,7 @@ impl State {
             acme_accounts: watcher.table(&before.acme_accounts, &self.acme_accounts),
             plugins: watcher.table(&before.plugins, &self.plugins),
             index: self.index.watch(&before.index, &mut watcher),
+            memo: Memo::off(),
         };
         let log = watcher.log;
         (WatchedState { state, log }, watcher.differences)

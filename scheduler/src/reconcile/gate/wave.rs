@@ -10,7 +10,8 @@
 //! Updates that ended before this one began are ignored. Canaries do not hold dependents back,
 //! since they wait for a user.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::iter;
 
 use wharfie_model::dependency;
 use wharfie_model::rollout::RolloutPhase;
@@ -62,45 +63,63 @@ fn after_earlier_waves(state: &State, service: &Service) -> Gate {
     // A container immediately loses the namespaces and volumes of a replaced owner, so its
     // successor cannot wait for the owner's other slots.
     let owners: Vec<_> = dependency::shared_with(&service.spec).into_iter().collect();
-    let awaited = earlier_waves(state, service)
-        .into_iter()
-        .find(|(_, other)| {
-            let phase = other.rollout.phase;
-            // The rollback of a stopped service goes on only when a user starts the service,
-            // unless the rollback itself has stopped it.
-            let is_idle = || {
-                other.rollout.goes_back()
-                    && other.rollout.held_slots.is_empty()
-                    && slot::active(state, other).is_empty()
-            };
-            matches!(phase, RolloutPhase::Updating | RolloutPhase::RollingBack)
-                && !is_idle()
-                && !owners.iter().any(|(_, owner)| *owner == other.spec.name)
-        });
+    let awaited = earlier_waves(state, service).find(|(_, other)| {
+        let phase = other.rollout.phase;
+        // The rollback of a stopped service goes on only when a user starts the service,
+        // unless the rollback itself has stopped it.
+        let is_idle = || {
+            other.rollout.goes_back()
+                && other.rollout.held_slots.is_empty()
+                && slot::active(state, other).is_empty()
+        };
+        matches!(phase, RolloutPhase::Updating | RolloutPhase::RollingBack)
+            && !is_idle()
+            && !owners.iter().any(|(_, owner)| *owner == other.spec.name)
+    });
     awaited.map_or(Gate::Open, |(_, other)| {
         Gate::Waiting(format!("waiting for the update of {}", other.spec.name))
     })
 }
 
+/// Whether the update of any service has failed, by stack.
+#[derive(Default)]
+struct FailedStacks(BTreeMap<String, bool>);
+
 /// Returns the reason to pause a service's update: an earlier wave has failed.
 pub(crate) fn failure(state: &State, service: &Service) -> Option<String> {
-    let mut required = (earlier_waves(state, service).into_iter())
+    let stack = service.stack.as_deref()?;
+    // Without a failure, the search would visit all transitive dependencies.
+    let has_failure = || {
+        let mut services = state.stack_services(stack);
+        services.any(|other| failed_outcome(other).is_some())
+    };
+    let may_fail = !service.spec.depends_on.is_empty()
+        && state.with_memo(|FailedStacks(known)| {
+            *known.entry(stack.to_owned()).or_insert_with(has_failure)
+        });
+    may_fail.then(|| find_failure(state, service))?
+}
+
+/// Like [`failure`], but always searches.
+pub(in crate::reconcile) fn find_failure(state: &State, service: &Service) -> Option<String> {
+    let mut required = earlier_waves(state, service)
         .filter(|(dependency, _)| !can_do_without(service, dependency));
     required.find_map(|(_, other)| {
-        let outcome = match other.rollout.phase {
-            RolloutPhase::Paused | RolloutPhase::RollbackPaused => "was paused",
-            RolloutPhase::RolledBack => "was rolled back",
-            RolloutPhase::Deploying
-            | RolloutPhase::Updating
-            | RolloutPhase::Canary
-            | RolloutPhase::Completed
-            | RolloutPhase::RollingBack => return None,
-        };
-        Some(format!(
-            "the update of dependency {} {outcome}",
-            other.spec.name
-        ))
+        let (name, outcome) = (&other.spec.name, failed_outcome(other)?);
+        Some(format!("the update of dependency {name} {outcome}"))
     })
+}
+
+fn failed_outcome(service: &Service) -> Option<&'static str> {
+    match service.rollout.phase {
+        RolloutPhase::Paused | RolloutPhase::RollbackPaused => Some("was paused"),
+        RolloutPhase::RolledBack => Some("was rolled back"),
+        RolloutPhase::Deploying
+        | RolloutPhase::Updating
+        | RolloutPhase::Canary
+        | RolloutPhase::Completed
+        | RolloutPhase::RollingBack => None,
+    }
 }
 
 /// Returns whether the failure of a dependency holds nothing back. Migrations never block a
@@ -113,35 +132,45 @@ pub(super) fn can_do_without(service: &Service, dependency: &Dependency) -> bool
 /// Returns the end of the last update that the service waited for. The deadlines of its own
 /// containers are measured from then.
 pub(in crate::reconcile) fn released_at(state: &State, service: &Service) -> Timestamp {
-    let earlier = earlier_waves(state, service).into_iter();
-    let ends = earlier.filter_map(|(_, other)| other.rollout.ended_at);
+    let ends = earlier_waves(state, service).filter_map(|(_, other)| other.rollout.ended_at);
     ends.max().unwrap_or_default()
 }
 
 /// Returns the direct and transitive dependencies whose rollouts began no earlier than the
 /// service's rollout, or were in progress at that time.
-fn earlier_waves<'a>(state: &'a State, service: &'a Service) -> Vec<(&'a Dependency, &'a Service)> {
+fn earlier_waves<'a>(
+    state: &'a State,
+    service: &'a Service,
+) -> impl Iterator<Item = (&'a Dependency, &'a Service)> {
+    let began = service.rollout.started_at;
+    dependencies(state, service).filter(move |(_, other)| {
+        let rollout = &other.rollout;
+        // An earlier rollback results in the version that this deployment expects.
+        let was_in_progress = rollout.phase != RolloutPhase::RolledBack
+            && rollout.ended_at.is_none_or(|end| end >= began);
+        rollout.started_at >= began || was_in_progress
+    })
+}
+
+/// Returns the direct and transitive dependencies. The search only goes as far as the caller reads, and most callers
+/// stop at a direct dependency.
+fn dependencies<'a>(
+    state: &'a State,
+    service: &'a Service,
+) -> impl Iterator<Item = (&'a Dependency, &'a Service)> {
     let stack = service.stack.as_deref().unwrap_or_default();
-    let mut seen = BTreeSet::new();
-    let (mut unvisited, mut waves) = (vec![service], Vec::new());
-    while let Some(dependent) = unvisited.pop() {
-        for (name, dependency) in &dependent.spec.depends_on {
-            if dependent.rollout.skipped_dependencies.contains(name) {
-                continue;
-            }
-            let found = state.service_named(stack, name);
-            let Some(other) = found.filter(|_| seen.insert(name)) else {
-                continue;
-            };
-            unvisited.push(other);
-            let (rollout, began) = (&other.rollout, service.rollout.started_at);
-            // An earlier rollback results in the version that this deployment expects.
-            let was_in_progress = rollout.phase != RolloutPhase::RolledBack
-                && rollout.ended_at.is_none_or(|end| end >= began);
-            if rollout.started_at >= began || was_in_progress {
-                waves.push((dependency, other.as_ref()));
-            }
-        }
-    }
-    waves
+    let (mut unvisited, mut seen) = (vec![service], BTreeSet::new());
+    let of_next = move || {
+        let dependent = unvisited.pop()?;
+        let found: Vec<(&Dependency, &Service)> = (dependent.spec.depends_on.iter())
+            .filter(|(name, _)| !dependent.rollout.skipped_dependencies.contains(*name))
+            .filter(|(name, _)| seen.insert(*name))
+            .filter_map(|(name, dependency)| {
+                Some((dependency, &**state.service_named(stack, name)?))
+            })
+            .collect();
+        unvisited.extend(found.iter().map(|(_, other)| *other));
+        Some(found)
+    };
+    iter::from_fn(of_next).flatten()
 }

@@ -79,6 +79,10 @@ fn on_each_node(state: &State, service: &Service) -> BTreeMap<u32, Option<NodeId
     layout
 }
 
+/// The names of the services whose completion others wait for, by stack.
+#[derive(Default)]
+struct AwaitedNames(BTreeMap<String, BTreeSet<String>>);
+
 /// Returns whether this is a one-shot: a service that others expect to exit, such as a migration.
 pub fn is_one_shot(state: &State, service: &Service) -> bool {
     let (Some(stack), name) = (&service.stack, &service.spec.name) else {
@@ -88,9 +92,19 @@ pub fn is_one_shot(state: &State, service: &Service) -> bool {
     if service.spec.restart.condition == RestartCondition::Always {
         return false;
     }
-    state.stack_services(stack).any(|other| {
-        let condition = other.spec.depends_on.get(name).map(|found| found.condition);
-        condition == Some(DependencyCondition::ServiceCompletedSuccessfully)
+    let find_awaited = || {
+        let services = state.stack_services(stack);
+        services
+            .flat_map(|other| &other.spec.depends_on)
+            .filter(|(_, found)| {
+                found.condition == DependencyCondition::ServiceCompletedSuccessfully
+            })
+            .map(|(awaited, _)| awaited.clone())
+            .collect()
+    };
+    state.with_memo(|AwaitedNames(known)| {
+        let awaited = known.entry(stack.clone()).or_insert_with(find_awaited);
+        awaited.contains(name)
     })
 }
 
