@@ -38,7 +38,7 @@ pub use self::progress::{RolloutProgress, progress};
 use self::slots::{RolloutMode, Slot, SlotState};
 pub(crate) use self::slots::{deadline, failure, may_take_over, proven_at};
 use super::gate::{self, Gate};
-use super::place::{self, AvoidedNodes, Displaced, IneligibleReason};
+use super::place::{self, Displaced, IneligibleReason};
 use super::{data, disruption, nodes, owners, slot};
 use crate::control_plane::steps;
 use crate::state::{Change, Draft, State, is_on_node};
@@ -255,7 +255,7 @@ fn remember_proven_runs(draft: &mut Draft<'_>, service: &Service, slots: &[Slot]
             let slot_state = slots::slot_state(state, service, slot, draft.now);
             matches!(slot_state, SlotState::Updated { .. })
         };
-        (nodes::is_bound(state, service, new) && is_updated()).then(|| new.id.clone())
+        (is_updated() && nodes::is_bound(state, service, new)).then(|| new.id.clone())
     };
     let proven_runs: BTreeSet<TaskId> = slots.iter().filter_map(proven_run).collect();
     if !proven_runs.is_subset(&service.rollout.proven_runs) {
@@ -524,8 +524,7 @@ fn store(draft: &mut Draft<'_>, mut service: Service) {
 }
 
 /// Starts as many slots as the parallelism allows, beginning with slots that have no serving
-/// container. Slots that cannot leave an unhealthy node come last, since a failure there pauses the
-/// update.
+/// container.
 fn start_slots(
     draft: &mut Draft<'_>,
     service: &Service,
@@ -572,14 +571,7 @@ fn start_slots(
     }
     let free = parallelism.saturating_sub(in_progress);
     let mut canaries = canaries_to_start(service, slots);
-    let (state, unhealthy) = (draft.state(), AvoidedNodes::unhealthy(draft.state()));
-    let is_likely_to_fail = |slot: &Slot| {
-        slot.owner.as_ref().is_some_and(|task| {
-            let avoidance = task.node.as_ref().and_then(|node| unhealthy.get(node));
-            avoidance.is_some() && nodes::is_bound(state, service, task)
-        })
-    };
-    waiting.sort_by_cached_key(|slot| (is_likely_to_fail(slot), slot.is_serving(), slot.number));
+    waiting.sort_by_key(|slot| (slot.is_serving(), slot.number));
     waiting.retain(|slot| {
         let may_start = canaries > 0 || slot.displaced.is_some();
         canaries = canaries.saturating_sub(1);
@@ -624,7 +616,7 @@ fn replace(draft: &mut Draft<'_>, service: &Service, slot: &Slot) {
     let is_start_first =
         !service.has_automatic_update() && order::of_service(service) == UpdateOrder::StartFirst;
     let starts_now = is_alone
-        || is_start_first && slot.still_serves()
+        || is_start_first && slot.still_serves() && !slot::runs_once(state, service)
         || slot::is_superseded_migration(state, service, owner);
     // An owner that cannot start now need not start later, only to be replaced.
     let loses_network = owner.attachments.iter().any(|attachment| {
