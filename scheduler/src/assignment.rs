@@ -105,6 +105,7 @@ fn assigned(state: &State, service: &Service, spec: &ServiceSpec, task: &Task) -
         adopts_volumes: abandoned::is_adopting(state, task),
         has_network_sidecars: state.has_network_sidecars(service),
         had_anonymous_volumes: awaited::had_anonymous_volumes(state, task),
+        anonymous_mounts: task.status.anonymous_mounts.clone(),
         is_held: awaited::is_held(state, task),
         refusal,
         autonomy: task.autonomy,

@@ -33,7 +33,7 @@ pub struct DrainStatus {
     pub standalone: Vec<String>,
     /// The containers that the drain has stopped and that no node runs, with the reason.
     pub unplaced: BTreeMap<String, String>,
-    /// The moves that take the named volumes off the node. Each assumes that it is the next one.
+    /// The moves that take the data off the node. Each assumes that it is the next one.
     pub moves: Vec<VolumeMove>,
     /// The data that cannot move, one sentence each.
     pub immovable: Vec<String>,
@@ -54,7 +54,7 @@ pub fn begun_moves(progress: &DrainProgress) -> Vec<String> {
 pub fn refusal(node: &str, immovable: &[String]) -> Failure {
     Failure {
         message: format!("node {node} has data that cannot move:\n  {}", immovable.join("\n  ")),
-        hint: Some("Move the other volumes with `wharfie volume move`, and drain without `--move-volumes`. That stops the containers whose data stays.".into()),
+        hint: Some("Move the other data with `wharfie volume move`, and drain without `--move-volumes`. That stops the containers whose data stays.".into()),
     }
 }
 

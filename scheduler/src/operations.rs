@@ -20,6 +20,7 @@ use wharfie_model::operation::{Failure, Goal, Interrupted, Operation, Stage};
 use wharfie_model::task::{DesiredState, Task};
 
 use self::drain::DrainStep;
+use crate::reconcile::data::movable;
 use crate::reconcile::volume_copies;
 use crate::state::State;
 
@@ -135,7 +136,7 @@ pub(crate) fn closed_destination<'a>(
         .destinations()
         .into_iter()
         .find_map(|(name, to)| {
-            let moves = state.volumes.get(name)?.node()? != to;
+            let moves = movable::home(state, name)? != to;
             (state.nodes.get(to)).filter(|node| moves && node.availability != Availability::Active)
         })
 }

@@ -79,12 +79,14 @@ fn a_drain_says_what_it_cannot_move() {
     let file =
         format!("services: {{db: {{image: busybox:1.35, {SLEEP}, volumes: [/data], scale: 2}}}}");
     host.compose("app", &file, "up -d").succeeds();
-    host.wharfie("container run -d --init --network none --name alone busybox:1.35 sleep 1000000")
-        .succeeds();
+    host.wharfie(
+        "container run -d --init --network none -v /data --name alone busybox:1.35 sleep 1000000",
+    )
+    .succeeds();
     let refused = host.wharfie("node drain --move-volumes node0");
     refused
         .fails_with(1)
-        .says("the anonymous volumes of `app-db-");
+        .says("the anonymous volumes of `alone`");
     assert_eq!(
         host.wharfie("node ls --format {{.Availability}}").stdout,
         "Active\nActive\n"
@@ -93,7 +95,7 @@ fn a_drain_says_what_it_cannot_move() {
     drained
         .says("is not running: its node cannot run it: drained")
         .says("still running on node node0: alone");
-    host.wharfie("container rm -f alone").succeeds();
+    host.wharfie("container rm -fv alone").succeeds();
     host.wharfie("node drain --wait node0").succeeds();
     host.wharfie("-p app down -v").succeeds();
 }

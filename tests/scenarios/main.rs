@@ -117,6 +117,7 @@ mod tools;
 mod traffic;
 mod true_status;
 mod ui;
+mod unnamed_moves;
 mod updates;
 mod upgrade;
 mod user_namespaces;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use scheduler::control_plane::command::{Command, CopyStep};
 use scheduler::operations::{self, Event, Step};
+use scheduler::reconcile::data::movable;
 use scheduler::reconcile::volume_copies;
 use scheduler::state::State;
 use wharfie_model::id::NodeId;
@@ -42,8 +43,9 @@ struct Worker {
 /// Draws a move, a drain, their cancellation, or a backup. The leader refuses the moves that are not possible.
 pub(crate) fn begin(world: &mut World, number: u64) -> Option<Command> {
     let state = &world.committed;
-    let is_candidate =
-        |it: &&Arc<Volume>| it.copies.is_created() && !is_global_volume(&it.spec.name);
+    let is_candidate = |volume: &&Arc<Volume>| {
+        volume.copies.is_created() && !volume.is_for_move && !is_global_volume(&volume.spec.name)
+    };
     let volumes: Vec<_> = state.volumes.values().filter(is_candidate).collect();
     let volume = volumes.get(world.random.index(volumes.len()))?;
     let name = volume.spec.name.clone();
@@ -61,7 +63,9 @@ pub(crate) fn begin(world: &mut World, number: u64) -> Option<Command> {
         },
         Some(from) => Command::StartOperation {
             goal: Goal::Move {
-                sources: [(name, from.clone())].into(),
+                sources: (movable::resolve(state, &volumes, &to).into_iter())
+                    .map(|name| (name, from.clone()))
+                    .collect(),
                 to,
                 overwrite: false,
             },
@@ -174,13 +178,15 @@ fn copy(world: &World, volume: &Volume, from: &NodeId, to: &NodeId) -> Option<()
     if !world.can_call(from, to) || !world.can_call(to, from) {
         return None;
     }
-    let place = Place::Volume(volume.spec.name.clone());
+    let place = Place::of(&volume.spec.name);
     let mut content = world.hosts[from].node.machine.files().read(&place)?;
     if world.sabotage == Some(Sabotage::CopyIncompletely) && content != EMPTY {
         content -= 1;
     }
     let mut files = world.hosts[to].node.machine.files();
-    files.ensure_volume(&volume.spec);
+    if !volume.is_for_move {
+        files.ensure_volume(&volume.spec);
+    }
     files.write(&place, content);
     Some(())
 }

@@ -184,9 +184,11 @@ impl Ledger {
 
     /// Records that a volume's content was copied to another host, which must keep it from now on.
     pub(crate) fn record_move(&mut self, volume: &str, to: usize) {
-        let key = Key::Named(Place::Volume(volume.to_owned()));
-        if let Some(write) = self.last_writes.get_mut(&key) {
-            write.host = to;
+        let place = Place::of(volume);
+        for (key, write) in &mut self.last_writes {
+            if write.place == place && !matches!(key, Key::OnHost(..)) {
+                write.host = to;
+            }
         }
     }
 

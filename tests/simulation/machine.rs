@@ -287,6 +287,7 @@ impl Container {
         HostContainer {
             image_id: Some(format!("sha256:{}", self.task.spec.image)),
             anonymous_volumes: files.anonymous_of(&self.task.container).is_some(),
+            anonymous_mounts: files.anonymous_mounts(&self.task.container),
             ..HostContainer::new(Some(self.task.id.clone()), phase)
         }
     }
@@ -380,7 +381,7 @@ impl Host for Machine {
                 .collect(),
             networks: state.networks.keys().map(|id| (id.clone(), None)).collect(),
             volumes: (state.files.volumes())
-                .map(|volume| (volume.name.clone(), Some(volume.clone())))
+                .map(|volume| (volume.name.clone(), Some(volume)))
                 .collect(),
             ..Observed::default()
         })

@@ -18,6 +18,7 @@ use wharfie_model::assignment::{
 use wharfie_model::cluster::Secret;
 use wharfie_model::content::StoredContent;
 use wharfie_model::copies::CopyKind;
+use wharfie_model::data::is_path;
 use wharfie_model::id::{NetworkId, NodeId, ServiceId, TaskId};
 use wharfie_model::network::Network;
 use wharfie_model::network_options::NetworkOptions;
@@ -262,7 +263,10 @@ pub(super) fn volumes(state: &State) -> BTreeMap<NodeId, Vec<AssignedVolume>> {
     let mut volumes: BTreeMap<NodeId, Vec<AssignedVolume>> = BTreeMap::new();
     for volume in state.volumes.values() {
         for (node, kind) in volume.copies.iter() {
-            if !kind.is_assigned() && kind != CopyKind::Obsolete {
+            let is_assigned = kind.is_assigned() && !volume.is_for_move;
+            // A host directory is never deleted.
+            let is_obsolete = kind == CopyKind::Obsolete && !is_path(&volume.spec.name);
+            if !is_assigned && !is_obsolete {
                 continue;
             }
             let of_node = volumes.entry(node.clone()).or_default();

@@ -94,6 +94,10 @@ pub(super) fn adopt(
         if slot::is_live(task) && abandoned::is_on_live_node(draft.state(), task) {
             return Err(not_adopted(name, "the container is running; stop it first"));
         }
+        if data::anonymous::are_moving(draft.state(), task, node) {
+            let reason = "a move is copying its volumes, or deleting them on that node";
+            return Err(not_adopted(name, reason));
+        }
         abandoned::adopt(draft, name, node);
     } else if !draft.state().volumes.contains_key(name) && is_lost(draft.state(), name) {
         let reason = "only the containers of `wharfie up` can adopt anonymous volumes; copy the files from the `volumes` directory in that host's data root";

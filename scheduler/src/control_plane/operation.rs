@@ -20,6 +20,7 @@ use crate::backups::retention::utc;
 use crate::backups::{self, failover};
 use crate::operations::{self, Event, moves};
 use crate::plan;
+use crate::reconcile::data::movable;
 use crate::reconcile::volume_copies;
 use crate::state::{Change, Draft, State};
 
@@ -79,7 +80,8 @@ fn is_same(one: &Goal, other: &Goal) -> bool {
 
 /// Cancels the operations on any of these volumes.
 pub(super) fn cancel(draft: &mut Draft<'_>, volumes: &[String]) -> Result<Reply, CommandError> {
-    cancel_all(draft, operations::claiming(draft.state(), volumes))
+    let volumes = movable::expand(draft.state(), volumes);
+    cancel_all(draft, operations::claiming(draft.state(), &volumes))
 }
 
 /// Cancels the drain of a node, with the move that it is waiting for.
@@ -201,6 +203,9 @@ fn stop(draft: &mut Draft<'_>, mut operation: Operation) -> Result<(), CommandEr
             }
             moves::check(state, &volumes, to, *overwrite)?;
             moves::check_restart(state, &volumes, to)?;
+            for name in &volumes {
+                movable::store(draft, name);
+            }
         }
         Goal::Restore { volumes, .. } => {
             let mut unavailable = Vec::new();
@@ -251,7 +256,7 @@ fn check_location(
     volume: &str,
     expected: Option<&NodeId>,
 ) -> Result<(), CommandError> {
-    if state.volumes.get(volume).and_then(|row| row.node()) == expected {
+    if movable::home(state, volume) == expected {
         return Ok(());
     }
     Err(CommandError::DataProtection {
@@ -264,7 +269,13 @@ fn check_location(
 fn finish(draft: &mut Draft<'_>, mut operation: Operation) -> Result<(), CommandError> {
     let (copy, mut outcome) = (operation.id.copy(), Outcome::Succeeded);
     match &operation.goal {
-        Goal::Move { .. } => volume_copy::finish(draft, &copy, BTreeMap::new())?,
+        Goal::Move { sources, to, .. } => {
+            for (name, source) in sources {
+                check_location(draft.state(), name, Some(source))?;
+            }
+            moves::check_directories(draft.state(), &operation.goal.volumes(), to)?;
+            volume_copy::finish(draft, &copy, BTreeMap::new())?;
+        }
         Goal::Restore { volumes, .. } => {
             let own = volumes
                 .iter()

@@ -407,6 +407,13 @@ pub(super) fn remove_volume(draft: &mut Draft<'_>, name: &str) -> Result<Reply, 
     if !users.is_empty() {
         return Err(CommandError::VolumeInUse { volume, users });
     }
+    if known.is_for_move {
+        return Err(CommandError::DataProtection {
+            problem: format!("volume {name} is being moved"),
+            remedy: "Wait until the move has ended, and its former node has deleted its copy."
+                .into(),
+        });
+    }
     super::plugins::check_removable(draft.state(), &known.spec)?;
     if known.spec.set_aside_from.is_some() {
         return Err(CommandError::DataProtection {

@@ -14,6 +14,7 @@ use super::command::{CopyStep, Reply};
 use super::error::CommandError;
 use super::resource;
 use crate::backups::failover;
+use crate::reconcile::data::{directories, movable};
 use crate::reconcile::{data, disruption, volume_copies};
 use crate::state::{Change, Draft, State};
 
@@ -93,9 +94,10 @@ pub(super) fn finish(
     mut snapshots: BTreeMap<String, String>,
 ) -> Result<(), CommandError> {
     let members = volume_copies::members(draft.state(), id);
+    let names = Vec::from_iter(members.iter().map(|member| member.spec.name.clone()));
     for volume in &members {
         check_unused(draft.state(), &volume.spec.name)?;
-        check_anonymous_volumes(draft.state(), volume)?;
+        check_anonymous_volumes(draft.state(), volume, &names)?;
     }
     for member in members {
         // Moving a container records its addresses in each of its volumes.
@@ -115,7 +117,8 @@ pub fn check_copy(state: &State, volume: &Volume, to: Option<&NodeId>) -> Result
     let name = &volume.spec.name;
     let reason = obstacle(state, volume, to).map(Cow::Borrowed).or_else(|| {
         let to = to.filter(|to| moves(volume, to))?;
-        volume_copies::move_obstacle(state, name, to).map(Cow::Owned)
+        let reason = directories::obstacle(state, name, to);
+        (reason.or_else(|| volume_copies::move_obstacle(state, name, to))).map(Cow::Owned)
     });
     reason.map_or(Ok(()), |reason| {
         let volume = name.clone();
@@ -137,15 +140,20 @@ fn check_unused(state: &State, volume: &str) -> Result<(), CommandError> {
     Err(CommandError::VolumeInUse { volume, users })
 }
 
-/// Fails if a container that would move has anonymous volumes. Its node may have reported them only
-/// after the copy began.
-fn check_anonymous_volumes(state: &State, volume: &Volume) -> Result<(), CommandError> {
+/// Fails if a container that would move has anonymous volumes that are not among the `copied` ones. Its node may have
+/// reported them only after the copy began.
+fn check_anonymous_volumes(
+    state: &State,
+    volume: &Volume,
+    copied: &[String],
+) -> Result<(), CommandError> {
     let Some(to) = volume.copy_target().filter(|to| moves(volume, to)) else {
         return Ok(());
     };
     let would_leave_data = |run: &&Arc<Task>| {
         run.node.as_ref().is_some_and(|node| node != to)
             && (state.service_of(run)).is_some_and(|it| data::keeps_anonymous_volumes(it, run))
+            && !movable::includes(state, copied, &data::anonymous_volumes(run))
     };
     let users = volume_copies::moving(state, &volume.spec.name, to);
     let mut runs = (users
@@ -156,7 +164,7 @@ fn check_anonymous_volumes(state: &State, volume: &Volume) -> Result<(), Command
         Err(CommandError::VolumeNotCopied {
             volume: volume.spec.name.clone(),
             reason: Cow::Owned(format!(
-                "container {} has anonymous volumes, which cannot move",
+                "container {} has anonymous volumes, which would stay behind",
                 run.name
             )),
         })

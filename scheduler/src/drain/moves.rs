@@ -1,4 +1,4 @@
-//! Chooses new nodes for the named volumes of a node.
+//! Chooses new nodes for the data of a node.
 //!
 //! Volumes move together if a container needs several of them. They go to the node with the lowest [`load`].
 
@@ -11,9 +11,10 @@ use wharfie_model::data::Data;
 use wharfie_model::dependency::DependencyGraph;
 use wharfie_model::node::Node;
 use wharfie_model::task::{DesiredState, TaskState};
-use wharfie_model::volume::Volume;
 
 use crate::control_plane::{CommandError, check_copy};
+use crate::operations::moves::place_of;
+use crate::reconcile::data::{anonymous, directories, movable};
 use crate::reconcile::disruption::{self, BudgetError};
 use crate::reconcile::{data, place, slot, volume_copies};
 use crate::state::State;
@@ -40,23 +41,20 @@ impl fmt::Display for VolumeMove {
 /// Returns the moves, and a sentence for each piece of data that cannot move.
 pub(crate) fn plan(state: &State, from: &Node) -> (Vec<VolumeMove>, Vec<String>) {
     let (mut moves, mut immovable) = (Vec::<VolumeMove>::new(), Vec::new());
-    let mut has_anonymous_volumes = false;
     for data in data::loss::on_node(state, &from.id) {
-        match &data {
-            _ if is_per_node(state, from, &data) => {}
-            Data::Volume { name } if moves.iter().any(|it| it.volumes.contains(name)) => {}
-            Data::Volume { name } => match best_move(state, from, name) {
-                Ok(best) => moves.push(best),
-                Err(reason) => immovable.push(format!("{data}: {reason}")),
-            },
-            Data::HostPath { .. } | Data::AnonymousVolumes { .. } => {
-                has_anonymous_volumes |= matches!(data, Data::AnonymousVolumes { .. });
-                immovable.push(format!("{data}: only named volumes can move"));
-            }
+        let is_planned = |planned: &VolumeMove| movable::includes(state, &planned.volumes, &data);
+        if is_per_node(state, from, &data) || moves.iter().any(is_planned) {
+            continue;
+        }
+        match best_move(state, from, &data) {
+            Ok(best) => moves.push(best),
+            Err(reason) => immovable.push(format!("{data}: {reason}")),
         }
     }
-    immovable.extend(has_anonymous_volumes.then(|| data::ANONYMOUS_VOLUMES_HINT.to_owned()));
-    moves.sort_by_cached_key(|it| (start_rank(state, &it.volumes), it.waits));
+    moves.sort_by_cached_key(|planned| (start_rank(state, &planned.volumes), planned.waits));
+    for planned in &mut moves {
+        planned.volumes = movable::abbreviate(state, &planned.volumes);
+    }
     (moves, immovable)
 }
 
@@ -101,11 +99,17 @@ fn is_per_node(state: &State, node: &Node, data: &Data) -> bool {
         })
 }
 
-fn best_move(state: &State, from: &Node, volume: &str) -> Result<VolumeMove, String> {
+fn best_move(state: &State, from: &Node, data: &Data) -> Result<VolumeMove, String> {
+    let Some(first) = companions(state, from, data) else {
+        return Err(
+            "only data that `wharfie up` has deployed and its node has reported can move"
+                .to_owned(),
+        );
+    };
     let mut refusals: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     let mut candidates = Vec::new();
     for node in state.nodes.values().filter(|node| node.id != from.id) {
-        match move_to(state, volume, node) {
+        match move_to(state, from, &first, node) {
             Ok(found) => candidates.push((load(state, &found.volumes, node), found)),
             Err(reason) => refusals.entry(reason).or_default().push(node.name()),
         }
@@ -121,13 +125,31 @@ fn best_move(state: &State, from: &Node, volume: &str) -> Result<VolumeMove, Str
     Err(Vec::from_iter(reasons).join("; "))
 }
 
-fn move_to(state: &State, volume: &str, node: &Arc<Node>) -> Result<VolumeMove, String> {
-    let mut volumes = companions(state, volume);
+/// Returns the names under which data moves, or `None` if the cluster does not know it to be on this node.
+fn names(state: &State, from: &Node, data: &Data) -> Option<Vec<String>> {
+    let names = match data {
+        Data::Volume { name } => vec![name.clone()],
+        Data::HostPath { path, .. } => {
+            vec![directories::outermost(state, path, &from.id).to_owned()]
+        }
+        Data::AnonymousVolumes { .. } => Vec::from_iter(anonymous::names(state, data)?),
+    };
+    let is_here = |name: &String| movable::home(state, name) == Some(&from.id);
+    names.iter().all(is_here).then_some(names)
+}
+
+fn move_to(
+    state: &State,
+    from: &Node,
+    first: &[String],
+    node: &Arc<Node>,
+) -> Result<VolumeMove, String> {
+    let mut volumes = movable::resolve(state, first, &node.id);
     while let Some((container, data)) = volume_copies::left_behind(state, &volumes, &node.id) {
-        let Data::Volume { name } = data else {
+        let Some(more) = names(state, from, &data) else {
             return Err(format!("container {container} also uses {data}"));
         };
-        volumes.push(name);
+        volumes = movable::resolve(state, &[volumes, more].concat(), &node.id);
     }
     if let Some(reason) = volumes.iter().find_map(|name| obstacle(state, name, node)) {
         return Err(reason);
@@ -152,9 +174,9 @@ fn move_to(state: &State, volume: &str, node: &Arc<Node>) -> Result<VolumeMove, 
 }
 
 fn obstacle(state: &State, name: &str, node: &Node) -> Option<String> {
-    let mut volume = Volume::clone(state.volumes.get(name)?);
+    let mut volume = Arc::unwrap_or_clone(movable::row(state, name)?);
     if volume.copies.is_unused_on(&node.id) {
-        return Some(format!("it has different data in a volume named {name}"));
+        return Some(format!("it has different data in {}", place_of(name)));
     }
     if let Some(task) = volume_copies::stranded(state, name, &node.id) {
         return Some(format!("container {} is standalone", task.name));
@@ -175,19 +197,26 @@ fn obstacle(state: &State, name: &str, node: &Node) -> Option<String> {
     })
 }
 
-/// Returns the volumes that move with this one in any case. Once containers have been removed, it is
-/// not known which of a stack's volumes they need together, so the unused ones stay together.
-fn companions(state: &State, name: &str) -> Vec<String> {
-    let is_unused = |it: &&Arc<Volume>| volume_copies::users(state, &it.spec.name).is_empty();
-    let Some(own) = state.volumes.get(name).filter(is_unused) else {
-        return vec![name.to_owned()];
+/// Returns the names that move with this data in any case. Once containers have been removed, it is
+/// not known which of a stack's volumes and directories they need together, so the unused ones stay together.
+fn companions(state: &State, from: &Node, data: &Data) -> Option<Vec<String>> {
+    let stack_of = |data: &Data| match data {
+        Data::Volume { name } => state.volumes.get(name)?.stack.clone(),
+        Data::HostPath { stack, .. } => Some(stack.clone()),
+        Data::AnonymousVolumes { .. } => None,
     };
-    (state.volumes.values())
-        .filter(|it| it.stack == own.stack && it.node() == own.node())
-        .filter(|it| !it.removing && !it.copies.is_global_only())
-        .filter(is_unused)
-        .map(|it| it.spec.name.clone())
-        .collect()
+    let is_unused = |names: &Vec<String>| {
+        (names.iter()).all(|name| volume_copies::users(state, name).is_empty())
+    };
+    let own = names(state, from, data)?;
+    if !is_unused(&own) {
+        return Some(own);
+    }
+    let all = data::loss::on_node(state, &from.id);
+    let of_stack = (all.iter())
+        .filter(|other| stack_of(other) == stack_of(data) && !is_per_node(state, from, other));
+    let unused = of_stack.filter_map(|other| names(state, from, other).filter(is_unused));
+    Some(unused.flatten().collect())
 }
 
 /// Counts what a node has: replicas of the services that would move, volumes of the same stack, and

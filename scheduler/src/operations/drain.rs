@@ -16,6 +16,7 @@ use wharfie_model::operation::{DrainMove, DrainProgress, Failure, Goal, Outcome,
 use wharfie_model::task::{DesiredState, Task, TaskState};
 
 use crate::drain::{self, VolumeMove};
+use crate::reconcile::data::movable;
 use crate::reconcile::{disruption, restart, slot, volume_copies};
 use crate::state::State;
 
@@ -36,13 +37,10 @@ pub(crate) fn next(state: &State, node: &Node, progress: &DrainProgress) -> Drai
     if let Some(step) = progress.moves.last().and_then(|last| follow(state, last)) {
         return step;
     }
-    let mut volumes = (state.volumes.values()).filter(|volume| volume.node() == Some(&node.id));
-    let busy = volumes.find(|volume| {
-        let name = std::slice::from_ref(&volume.spec.name);
-        volume.copy.is_some() || !super::claiming(state, name).is_empty()
-    });
-    if let Some(volume) = busy {
-        let name = &volume.spec.name;
+    let copied = (state.volumes.values()).filter(|volume| volume.copy.is_some());
+    let claimed = super::active(state).flat_map(|operation| operation.goal.volumes());
+    let mut busy = copied.map(|volume| volume.spec.name.clone()).chain(claimed);
+    if let Some(name) = busy.find(|name| movable::home(state, name) == Some(&node.id)) {
         return DrainStep::Wait(Some(format!(
             "Volume {name}: waiting for another copy to end"
         )));
@@ -70,13 +68,14 @@ pub(crate) fn goal(
     planned: &VolumeMove,
 ) -> (Goal, BTreeMap<ContainerId, bool>) {
     let to = NodeId::new(planned.node.as_str());
-    let replicas = volume_copies::moving_replicas(state, &planned.volumes, &to);
+    let volumes = movable::resolve(state, &planned.volumes, &to);
+    let replicas = volume_copies::moving_replicas(state, &volumes, &to);
     let running = (replicas.iter())
         .filter(|task| task.desired == DesiredState::Running && !task.status.state.is_terminal());
     let must_be_healthy =
         |task: &Task| slot::is_serving(task) || task.status.state < TaskState::Running;
     let containers = running.map(|task| (task.container.clone(), must_be_healthy(task)));
-    let sources = (planned.volumes.iter()).map(|name| (name.clone(), from.clone()));
+    let sources = volumes.into_iter().map(|name| (name, from.clone()));
     let goal = Goal::Move {
         sources: sources.collect(),
         to,
@@ -88,17 +87,15 @@ pub(crate) fn goal(
 /// Returns why a move cannot begin yet.
 fn delay(state: &State, planned: &VolumeMove) -> Option<String> {
     let to = NodeId::new(planned.node.as_str());
-    let mut volumes = planned
-        .volumes
-        .iter()
-        .filter_map(|name| state.volumes.get(name));
+    let names = movable::resolve(state, &planned.volumes, &to);
+    let mut volumes = names.iter().filter_map(|name| movable::row(state, name));
     if volumes.any(|volume| volume.copies.is_obsolete_on(&to)) {
         return Some(format!(
             "waiting for {} to delete an earlier copy",
             planned.hostname
         ));
     }
-    let replicas = volume_copies::moving_replicas(state, &planned.volumes, &to);
+    let replicas = volume_copies::moving_replicas(state, &names, &to);
     let budget = disruption::check(state, &replicas)
         .err()
         .filter(|_| planned.waits);
@@ -130,7 +127,7 @@ fn follow(state: &State, last: &DrainMove) -> Option<DrainStep> {
             let Some(problem) = awaited().find_map(|task| problem(state, task)) else {
                 return awaited().next().map(|_| DrainStep::Settle);
             };
-            let volumes = operation.goal.volumes().join(", ");
+            let volumes = movable::abbreviate(state, &operation.goal.volumes()).join(", ");
             Failure {
                 message: format!("the data of {volumes} has moved, but {problem}"),
                 hint: Some("`wharfie why` shows the cause.".into()),

@@ -2,14 +2,17 @@
 
 use std::sync::Arc;
 
-use wharfie_model::data::Data;
+use wharfie_model::data::{Data, is_path};
 use wharfie_model::id::NodeId;
 use wharfie_model::node::Node;
 use wharfie_model::task::{DesiredState, Task};
 
 use crate::control_plane::{CommandError, check_copy};
-use crate::reconcile::{data, disruption, place, volume_copies};
+use crate::reconcile::data::{directories, movable};
+use crate::reconcile::{disruption, place, slot, volume_copies};
 use crate::state::State;
+
+const UNREPORTED_HINT: &str = "Anonymous volumes can move once their node has reported them: start the container, and try again.";
 
 /// Checks that the containers can follow the volumes, and that no other data is overwritten unasked.
 ///
@@ -24,13 +27,8 @@ pub fn check(
 ) -> Result<(), CommandError> {
     let node = node(state, to)?.name();
     for name in volumes {
-        if data::means_anonymous_volumes(state, name) {
-            let problem = format!("{name} is not a named volume");
-            return refuse(problem, data::ANONYMOUS_VOLUMES_HINT);
-        }
-        let Some(volume) = state.volumes.get(name) else {
-            let volume = name.clone();
-            return Err(CommandError::UnknownVolume { volume });
+        let Some(volume) = movable::row(state, name) else {
+            return refuse_unknown(state, name);
         };
         check_single_copy(state, name)?;
         if volume.node() != Some(to) {
@@ -38,22 +36,47 @@ pub fn check(
         }
         if volume.copies.is_unused_on(to) && !overwrite {
             return refuse(
-                format!("node {node} already has different data in a volume named {name}"),
+                format!(
+                    "node {node} already has different data in {}",
+                    place_of(name)
+                ),
                 format!(
                     "Use that data with `wharfie volume adopt {name} {node}`, or replace it with `--overwrite`."
                 ),
             );
         }
     }
+    check_complete(state, volumes, to)
+}
+
+/// Checks again what a deployment may have changed about the directories of a move since their containers stopped.
+pub(crate) fn check_directories(
+    state: &State,
+    volumes: &[String],
+    to: &NodeId,
+) -> Result<(), CommandError> {
+    let mut paths = volumes.iter().filter(|name| is_path(name)).peekable();
+    if paths.peek().is_none() {
+        return Ok(());
+    }
+    paths.try_for_each(|path| check_followers(state, path, to))?;
+    check_complete(state, volumes, to)
+}
+
+/// Checks that no container would leave other data behind.
+fn check_complete(state: &State, volumes: &[String], to: &NodeId) -> Result<(), CommandError> {
     let Some((container, stays)) = volume_copies::left_behind(state, volumes, to) else {
         return Ok(());
     };
+    let node = node(state, to)?.name();
     let remedy = match &stays {
-        Data::Volume { name } => format!("Move `{name}` with the same command."),
-        Data::HostPath { path, .. } => format!(
+        Data::HostPath { path, .. } if movable::home(state, path).is_none() => format!(
             "Run `wharfie down`, copy the files to the node, and run `wharfie volume adopt {path} {node}` first."
         ),
-        Data::AnonymousVolumes { .. } => data::ANONYMOUS_VOLUMES_HINT.to_owned(),
+        Data::Volume { name } | Data::HostPath { path: name, .. } => {
+            format!("Move `{name}` with the same command.")
+        }
+        Data::AnonymousVolumes { .. } => UNREPORTED_HINT.to_owned(),
     };
     refuse(
         format!(
@@ -61,6 +84,24 @@ pub fn check(
         ),
         remedy,
     )
+}
+
+fn refuse_unknown(state: &State, name: &str) -> Result<(), CommandError> {
+    if is_path(name) {
+        return refuse(
+            format!("no stack has data at {name} on any node"),
+            "Specify the source of a writable bind mount. Sockets, devices, shared storage and system directories do not move.",
+        );
+    }
+    if slot::named(state, name).is_some() {
+        let problem = format!("container {name} has no anonymous volumes that can move");
+        return refuse(
+            problem,
+            format!("Those of a job are not kept. {UNREPORTED_HINT}"),
+        );
+    }
+    let volume = name.to_owned();
+    Err(CommandError::UnknownVolume { volume })
 }
 
 /// Checks that a volume's name stands for the data of one node.
@@ -102,7 +143,8 @@ fn check_followers(state: &State, name: &str, to: &NodeId) -> Result<(), Command
             "Run `wharfie down`, move the volume, and run `wharfie up`.",
         );
     }
-    volume_copies::move_obstacle(state, name, to).map_or(Ok(()), |reason| {
+    let reason = directories::obstacle(state, name, to);
+    (reason.or_else(|| volume_copies::move_obstacle(state, name, to))).map_or(Ok(()), |reason| {
         Err(CommandError::VolumeNotMoved {
             volume: name.to_owned(),
             node: node.to_owned(),
@@ -117,8 +159,8 @@ pub(crate) fn check_restart(
     volumes: &[String],
     to: &NodeId,
 ) -> Result<(), CommandError> {
-    for volume in volumes.iter().filter_map(|name| state.volumes.get(name)) {
-        check_copy(state, volume, Some(to))?;
+    for volume in volumes.iter().filter_map(|name| movable::row(state, name)) {
+        check_copy(state, &volume, Some(to))?;
     }
     let mut replicas: Vec<Arc<Task>> = volume_copies::moving_replicas(state, volumes, to);
     replicas.retain(|task| task.desired == DesiredState::Running && task.node.as_ref() != Some(to));
@@ -131,6 +173,14 @@ pub(crate) fn check_restart(
         );
     }
     Ok(disruption::check(state, &replicas)?)
+}
+
+/// Returns a noun phrase for where a node keeps the data with this name.
+pub(crate) fn place_of(name: &str) -> String {
+    if is_path(name) {
+        return name.to_owned();
+    }
+    format!("a volume named {name}")
 }
 
 fn node<'a>(state: &'a State, id: &NodeId) -> Result<&'a Arc<Node>, CommandError> {

@@ -4,24 +4,27 @@
 //! | data | node | until |
 //! |---|---|---|
 //! | named volume | the node in its row, chosen with its first container; among the nodes with its [device](devices), if it has one | it is moved or removed |
-//! | bind mount that the stack writes to | the node in its record: see [`host_paths`] | a user adopts it on another node |
+//! | bind mount that the stack writes to | the node in its record: see [`host_paths`] | it is moved, or a user adopts it on another node |
 //! | bind mount of `docker run` | the container's node: see [`standalone`] | the container is removed |
-//! | anonymous volumes | the node of the container and of each successor | the slot has no container |
+//! | anonymous volumes | the node of the container and of each successor | they are moved, or the slot has no container |
 //! | [shared] volume or bind mount | none | |
 //! | `volumes_from` | the other container's node, or the borrowed volumes' node if that container is gone | |
 //!
-//! `records` reads and writes where each of them is.
+//! `records` reads and writes where each of them is, and [`movable`] lets one operation move them all.
 //!
 //! When a node is permanently gone, its data is *lost* ([`loss`]). Containers never start on an
 //! empty replacement automatically: they wait until a user restores, adopts or discards the data.
 
 pub(crate) mod abandoned;
+pub(crate) mod anonymous;
 pub mod awaited;
 pub mod bind_backups;
 pub mod devices;
+pub(crate) mod directories;
 pub mod host_paths;
 pub(crate) mod inventory;
 pub mod loss;
+pub mod movable;
 pub mod outside_snapshots;
 pub(crate) mod records;
 pub mod shared;
@@ -47,9 +50,8 @@ use crate::assignment::{filled_for_slot, joined_containers, joined_from, spec_of
 use crate::state::{Draft, State, is_on_node};
 
 /// How to free a node of anonymous volumes, for the commands that they make fail.
-pub const ANONYMOUS_VOLUMES_HINT: &str = "Anonymous volumes cannot move. To start on another node without their data, run `wharfie node drain NODE`, \
-    and then `wharfie up -d --force-recreate --renew-anon-volumes SERVICE`. To keep the data, or if other data ties the container to its node, \
-    save the files with `wharfie cp`, mount a named volume at each path, run the same `up`, and copy the files back. \
+pub const ANONYMOUS_VOLUMES_HINT: &str = "Anonymous volumes move with their container: run `wharfie volume move CONTAINER NODE`. \
+    To start without their data, run `wharfie node drain NODE`, and then `wharfie up -d --force-recreate --renew-anon-volumes SERVICE`. \
     If `docker run` created the container, remove it with `wharfie container rm -fv`.";
 
 /// Data that a container needs, and the nodes that have it.
@@ -282,12 +284,9 @@ pub(crate) fn constraint_conflicts(state: &State, stack: &str, spec: &ServiceSpe
             Data::Volume { name } if !is_plain(name) => {
                 "Stop the container, copy the files, and run `wharfie volume adopt`"
             }
-            Data::Volume { .. } => "Move it with `wharfie volume move`",
-            Data::HostPath { .. } => {
-                "Copy the files, and run `wharfie down` and `wharfie volume adopt`"
-            }
+            Data::Volume { .. } | Data::HostPath { .. } => "Move it with `wharfie volume move`",
             Data::AnonymousVolumes { .. } => {
-                "Discard it with `up --force-recreate --renew-anon-volumes`"
+                "Move it with `wharfie volume move`, or discard it with `up --force-recreate --renew-anon-volumes`"
             }
         };
         Some(format!(
@@ -316,7 +315,7 @@ pub(super) fn bind(draft: &mut Draft<'_>, spec: &ServiceSpec, task: &Task) {
     host_paths::bind(draft, spec, task);
 }
 
-pub(super) fn anonymous_volumes(task: &Task) -> Data {
+pub(crate) fn anonymous_volumes(task: &Task) -> Data {
     Data::AnonymousVolumes {
         service: Some(task.service.clone()),
         container: task.name.clone(),

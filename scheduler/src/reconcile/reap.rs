@@ -14,7 +14,7 @@ use wharfie_model::task::{Fault, StopRequest, Task};
 use wharfie_model::volume::Volume;
 
 use super::allocate::lease;
-use super::data::host_paths;
+use super::data::{host_paths, movable};
 use super::{network_users, own_volumes, restart, slot, stop};
 use crate::control_plane::history;
 use crate::state::{Change, Draft, State};
@@ -26,6 +26,7 @@ pub(super) fn pass(draft: &mut Draft<'_>) {
     networks(draft);
     volumes(draft);
     anonymous_volumes(draft);
+    movable::forget_finished(draft);
 }
 
 /// Tidies up after the passes that follow [`slot::pass`].

@@ -31,6 +31,7 @@ mod silent_nodes;
 mod steps;
 mod successors;
 mod superseded_updates;
+mod unnamed_data;
 mod volume_copies;
 
 use std::net::{IpAddr, SocketAddr};

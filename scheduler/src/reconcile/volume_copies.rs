@@ -19,17 +19,17 @@ use std::time::Duration;
 
 use wharfie_model::backup::BackupStep;
 use wharfie_model::copies::{Copies, CopyKind};
-use wharfie_model::data::Data;
+use wharfie_model::data::{Data, is_path};
 use wharfie_model::id::{ContainerId, NodeId};
 use wharfie_model::node::{Node, NodeState};
 use wharfie_model::service::Service;
 use wharfie_model::slot::Hold;
 use wharfie_model::task::{DesiredState, Task, TaskState};
 use wharfie_model::time::Timestamp;
-use wharfie_model::volume::{Volume, VolumeCopy};
+use wharfie_model::volume::{Volume, VolumeCopy, is_generated_name};
 
 use super::colocation::Ties;
-use super::data::{self, sharing};
+use super::data::{self, anonymous, directories, host_paths, movable, sharing};
 use super::{own_volumes, place, slot};
 use crate::assignment::joined_containers;
 use crate::assignment::spec_of;
@@ -401,6 +401,10 @@ pub(crate) fn finish(draft: &mut Draft<'_>, volume: &Volume, snapshot: Option<St
     for container in containers {
         move_follower(draft, &container, &node);
     }
+    // Last, because its users are the containers on the node in its record.
+    if is_path(&name) {
+        directories::hand_over(draft, &name, &node);
+    }
 }
 
 /// Moves a container that must share a node with a moved volume's containers.
@@ -412,7 +416,7 @@ fn move_follower(draft: &mut Draft<'_>, container: &ContainerId, to: &NodeId) {
     let Some((service, spec)) = state.service_of(&task).zip(spec_of(state, &task)) else {
         return;
     };
-    // Such a container prevents a move, but it may have appeared during the copy.
+    // Such a container prevents a move, but it may have appeared during the copy. Anonymous volumes move it themselves.
     if service.is_standalone()
         || service.is_on_each_node()
         || data::keeps_anonymous_volumes(service, &task)
@@ -468,7 +472,9 @@ pub(super) fn move_container(draft: &mut Draft<'_>, container: &ContainerId, to:
         return;
     }
     // A container that should run is placed like a new one, so the node must have room for it.
-    let is_waiting = last.status.state < TaskState::Assigned;
+    // Nothing but its own node ties it to its anonymous volumes.
+    let is_waiting = last.status.state < TaskState::Assigned
+        && !anonymous::have_arrived(draft.state(), last, to);
     slot::relocate(
         draft,
         Task {
@@ -494,14 +500,17 @@ pub fn users(state: &State, volume: &str) -> Vec<Arc<Task>> {
         .volumes
         .get(volume)
         .is_some_and(|it| it.spec.is_for_bind);
+    let (is_directory, is_generated) = (is_path(volume), is_generated_name(volume));
     let may_mount = |service: &&Arc<Service>| {
         let mut specs = service.versions.values().chain([&service.spec]);
         specs.any(|spec| {
             is_for_bind
+                || is_directory && host_paths::bind_mounts(&spec.container).next().is_some()
                 || !spec.volume_templates.is_empty()
                 || !spec.container.volumes_from.is_empty()
                 || spec.container.named_volumes().any(|name| name == volume)
-        })
+        }) || is_generated
+            && (state.service_tasks(&service.id)).any(|task| anonymous::has(task, volume))
     };
     let services = state.services.values().filter(may_mount);
     services
@@ -544,6 +553,8 @@ fn mounts_by_definition(state: &State, task: &Task, volume: &str) -> bool {
             let spec = own_volumes::with_names(state, spec, task);
             spec.container.named_volumes().any(|name| name == volume)
                 || data::bind_backups::writes(state, task, volume)
+                || anonymous::has(task, volume)
+                || directories::is_mounted_by(state, task, volume)
         })
     };
     let sources = |borrower: &Task| {
@@ -585,7 +596,7 @@ pub fn is_unreachable(state: &State, volume: &Volume) -> bool {
 /// Returns a container that would have to move with these volumes but has other data, and the data
 /// that would stay behind.
 pub fn left_behind(state: &State, volumes: &[String], to: &NodeId) -> Option<(String, Data)> {
-    let is_moving = |data: &Data| matches!(data, Data::Volume { name } if volumes.contains(name));
+    let is_moving = |data: &Data| movable::includes(state, volumes, data);
     let tasks = volumes.iter().flat_map(|volume| moving(state, volume, to));
     tasks
         .filter(|task| task.desired != DesiredState::Remove)

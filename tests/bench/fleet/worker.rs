@@ -279,6 +279,7 @@ impl Host for IdleHost {
             Op::Prepare(run) => Done::Prepared {
                 image_id: run.task.spec.image.clone(),
                 anonymous_volumes: false,
+                anonymous_mounts: None,
                 borrowed_volumes: None,
             },
             Op::Start(run) => {

@@ -5,9 +5,10 @@
 use std::collections::BTreeMap;
 
 use wharfie_model::container::MountSource;
-use wharfie_model::data::Contents;
+use wharfie_model::data::{Contents, is_path};
 use wharfie_model::id::ContainerId;
-use wharfie_model::volume::VolumeSpec;
+use wharfie_model::task::AnonymousMounts;
+use wharfie_model::volume::{VolumeSpec, is_generated_name};
 use wharfie_node::host::Run;
 
 use super::image;
@@ -19,8 +20,19 @@ pub(crate) const EMPTY: u64 = 0;
 pub(crate) enum Place {
     Volume(String),
     Path(String),
-    /// The anonymous volume that was created for this container.
-    Anonymous(ContainerId),
+    /// An anonymous volume, by its generated name.
+    Anonymous(String),
+}
+
+impl Place {
+    /// Returns the place that has this name in a move.
+    pub(crate) fn of(name: &str) -> Self {
+        match name.to_owned() {
+            name if is_path(&name) => Self::Path(name),
+            name if is_generated_name(&name) => Self::Anonymous(name),
+            name => Self::Volume(name),
+        }
+    }
 }
 
 /// A place that a container has mounted.
@@ -58,8 +70,15 @@ impl Files {
         })
     }
 
-    pub(super) fn volumes(&self) -> impl Iterator<Item = &VolumeSpec> {
-        self.volumes.values()
+    pub(super) fn volumes(&self) -> impl Iterator<Item = VolumeSpec> {
+        let anonymous = self.contents.keys().filter_map(|place| match place {
+            Place::Anonymous(name) => Some(VolumeSpec {
+                name: name.clone(),
+                ..VolumeSpec::default()
+            }),
+            Place::Volume(_) | Place::Path(_) => None,
+        });
+        self.volumes.values().cloned().chain(anonymous)
     }
 
     pub(crate) fn ensure_volume(&mut self, spec: &VolumeSpec) {
@@ -70,7 +89,8 @@ impl Files {
 
     pub(crate) fn remove_volume(&mut self, name: &str) {
         self.volumes.remove(name);
-        self.contents.remove(&Place::Volume(name.to_owned()));
+        self.contents.remove(&Place::of(name));
+        self.owners.remove(&Place::of(name));
     }
 
     /// Creates what a container mounts, by the rules of the real host.
@@ -93,7 +113,9 @@ impl Files {
         // A container takes over the volume even if it does not mount it.
         let mut containers = std::iter::once(&task.container).chain(&task.replaces);
         let existing = containers.find_map(|container| self.anonymous_of(container));
-        let new = || mounts_anonymous.then(|| Place::Anonymous(task.container.clone()));
+        let existing = existing.or_else(|| self.claim(run));
+        let name = || format!("{:0>64}", task.container.as_str());
+        let new = || mounts_anonymous.then(|| Place::Anonymous(name()));
         if let Some(place) = existing.or_else(new) {
             self.contents.entry(place.clone()).or_insert(EMPTY);
             let owners = self.owners.entry(place.clone()).or_default();
@@ -113,6 +135,23 @@ impl Files {
         let mut volumes = self.owners.iter();
         let (place, _) = volumes.find(|(_, owners)| owners.contains(container))?;
         Some(place.clone())
+    }
+
+    /// Returns what a node reports about [`Self::anonymous_of`].
+    pub(super) fn anonymous_mounts(&self, container: &ContainerId) -> Option<AnonymousMounts> {
+        let Place::Anonymous(name) = self.anonymous_of(container)? else {
+            return None;
+        };
+        Some(AnonymousMounts::new([("/data".to_owned(), name)].into()))
+    }
+
+    /// Returns the anonymous volume that has moved here with a container.
+    fn claim(&mut self, run: &Run) -> Option<Place> {
+        let place = Place::of(run.task.anonymous_mounts.as_ref()?.values().next()?);
+        self.read(&place)?;
+        let owners = self.owners.entry(place.clone()).or_default();
+        owners.extend(run.task.replaces.clone());
+        Some(place)
     }
 
     /// Deletes a container's anonymous volume, unless a successor has taken it over.

@@ -37,7 +37,7 @@ impl MachineState {
             Op::RemoveVolume(name) => {
                 let is_in_use = (self.running_containers())
                     .flat_map(|container| &container.mounts)
-                    .any(|mount| mount.place == Place::Volume(name.clone()));
+                    .any(|mount| mount.place == Place::of(name));
                 if is_in_use {
                     return Err(failure("the volume is in use"));
                 }
@@ -103,6 +103,7 @@ impl MachineState {
         Ok(Done::Prepared {
             image_id,
             anonymous_volumes: self.files.anonymous_of(id).is_some(),
+            anonymous_mounts: self.files.anonymous_mounts(id),
             borrowed_volumes,
         })
     }

@@ -195,6 +195,7 @@ impl From<VolumeError> for EngineError {
     fn from(error: VolumeError) -> Self {
         match &error {
             VolumeError::NotFound { name } => Self::NoSuchVolume(name.clone()),
+            VolumeError::Immovable { .. } => Self::Conflict(error.to_string()),
             _ => Self::Internal(ErrorChain(&error).to_string()),
         }
     }

@@ -262,7 +262,13 @@ impl LinuxHost {
         for network in networks.filter(|network| !is_build_network(&network.id)) {
             observed.networks.insert(network.id, None);
         }
-        for (name, volume) in drivers.volumes.list().await? {
+        let volumes = drivers.volumes.list().await?;
+        for (id, mounts) in wharfie_volume::anonymous_mounts(&volumes) {
+            if let Some(container) = observed.containers.get_mut(&id) {
+                container.anonymous_mounts = Some(mounts);
+            }
+        }
+        for (name, volume) in volumes {
             let owner = volume.as_ref().and_then(|volume| volume.anonymous.as_ref());
             for (holder, _) in volume.iter().flat_map(|volume| volume.holders()) {
                 if let Some(container) = observed.containers.get_mut(holder) {

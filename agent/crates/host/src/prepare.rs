@@ -28,8 +28,8 @@ use wharfie_runtime::{Bundle, ContainerImage, Containers, Phase, Stdin, device};
 use wharfie_sys::host_network;
 use wharfie_sys::if_exists;
 use wharfie_sys::tasks;
-use wharfie_volume::Replica;
 use wharfie_volume::secret::SecretFile;
+use wharfie_volume::{Replica, anonymous_mounts};
 
 use super::{LinuxHost, bind_copy, hidden_files, hosts, logging};
 
@@ -57,6 +57,12 @@ impl LinuxHost {
             name: run.task.name.clone(),
             created_at: run.task.container_created_at,
         });
+        let (id, volumes) = (&run.task.container, &self.drivers.volumes);
+        if let Some(mounts) = run.task.anonymous_mounts.clone() {
+            volumes
+                .claim(id, run.task.replaces.as_ref(), mounts)
+                .await?;
+        }
         let mut has_taken_over = match &replica {
             Some(replica) if run.task.adopts_volumes || has_anonymous_volumes(spec, &image) => {
                 self.recover_volumes(run, replica).await?
@@ -74,9 +80,15 @@ impl LinuxHost {
                 .set_replica(&run.task.container, replica))
             .await?;
         }
+        let anonymous_mounts = if anonymous_volumes {
+            anonymous_mounts(&volumes.list().await?).remove(id)
+        } else {
+            None
+        };
         Ok(Done::Prepared {
             image_id: image.id.to_string(),
             anonymous_volumes,
+            anonymous_mounts,
             borrowed_volumes: self.borrowed_volumes(run).await?,
         })
     }

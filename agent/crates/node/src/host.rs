@@ -21,7 +21,7 @@ use wharfie_model::join::Namespace;
 use wharfie_model::reason::ReasonCode;
 use wharfie_model::run::Exit;
 use wharfie_model::run::FormerContainer;
-use wharfie_model::task::{BorrowedVolumes, Health};
+use wharfie_model::task::{AnonymousMounts, BorrowedVolumes, Health};
 use wharfie_model::time::Timestamp;
 use wharfie_model::volume::VolumeSpec;
 use wharfie_sys::error_chain::ErrorChain;
@@ -61,6 +61,8 @@ pub struct HostContainer {
     pub image_id: Option<String>,
     /// Whether the container has anonymous volumes.
     pub anonymous_volumes: bool,
+    /// Those that it does not merely mount by name.
+    pub anonymous_mounts: Option<AnonymousMounts>,
     /// `None` without `volumes_from`, or until this process has prepared or adopted the container.
     pub borrowed_volumes: Option<BorrowedVolumes>,
     /// Bound ports: container port (`80/tcp`) to host port.
@@ -87,6 +89,7 @@ impl HostContainer {
             volume_sources: BTreeSet::new(),
             image_id: None,
             anonymous_volumes: false,
+            anonymous_mounts: None,
             borrowed_volumes: None,
             ports: BTreeMap::new(),
             networks: None,
@@ -320,6 +323,8 @@ pub enum Done {
         image_id: String,
         /// See [`HostContainer::anonymous_volumes`].
         anonymous_volumes: bool,
+        /// See [`HostContainer::anonymous_mounts`].
+        anonymous_mounts: Option<AnonymousMounts>,
         /// See [`HostContainer::borrowed_volumes`].
         borrowed_volumes: Option<BorrowedVolumes>,
     },

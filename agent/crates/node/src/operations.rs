@@ -255,11 +255,13 @@ impl<H: Host> NodeLoop<H> {
                 if let Done::Prepared {
                     image_id,
                     anonymous_volumes,
+                    anonymous_mounts,
                     borrowed_volumes,
                 } = done
                 {
                     current.image_id = Some(image_id);
                     current.anonymous_volumes = anonymous_volumes;
+                    current.anonymous_mounts = anonymous_mounts;
                     current.borrowed_volumes = borrowed_volumes;
                     // The container has taken over the abandoned volumes, or has newer ones.
                     if anonymous_volumes {

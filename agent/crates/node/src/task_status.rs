@@ -64,6 +64,7 @@ pub fn status(
             return Some(TaskStatus {
                 image_id: own.and_then(|own| own.image_id.as_deref().map(Into::into)),
                 anonymous_volumes: own.is_some_and(|own| own.anonymous_volumes),
+                anonymous_mounts: own.and_then(|own| own.anonymous_mounts.clone()),
                 ..TaskStatus::new(TaskState::Starting, now, "starting")
             });
         }
@@ -87,6 +88,7 @@ pub fn status(
     let mut status = of_phase(task, own, observed, now)?;
     status.image_id = own.image_id.as_deref().map(Into::into);
     status.anonymous_volumes = own.anonymous_volumes;
+    status.anonymous_mounts.clone_from(&own.anonymous_mounts);
     status.borrowed_volumes.clone_from(&own.borrowed_volumes);
     status.ports.clone_from(&own.ports);
     let missing_interface = missing_interface(task, own);

@@ -17,6 +17,8 @@
 //! | [`mounts`] | mounts and unmounts, based on the kernel's mount table | |
 //! | [`users`] | unmounts a volume after its last user | |
 //! | [`by_name`] | tracks the containers that mount an anonymous volume by its name | |
+//! | [`moved`] | gives a container the anonymous volumes that have moved with it | |
+//! | [`host_directory`] | reads and receives the directory of a bind mount that moves | |
 //! | [`populate`] | populates a new volume from an image | |
 //! | [`plugin`] | calls Docker's volume plugins | |
 //! | [`shared`] | checks that shared storage is mounted and responds | |
@@ -46,6 +48,7 @@
 //! ```
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
 
+pub mod host_directory;
 pub mod plugin;
 pub mod secret;
 use std::collections::{BTreeMap, BTreeSet};
@@ -69,6 +72,7 @@ use options::MountOptions;
 mod abandoned;
 mod by_name;
 mod mounts;
+mod moved;
 mod options;
 mod populate;
 mod shared;
@@ -78,7 +82,8 @@ mod users;
 
 pub use abandoned::Replica;
 pub use by_name::MountByName;
-pub use staging::{StagedVolume, install_restored};
+pub use moved::anonymous_mounts;
+pub use staging::{StagedVolume, UnusedVolume, install_restored};
 pub use users::MountGuard;
 
 /// The record of a volume, as stored in `volume.json`.
@@ -718,6 +723,11 @@ pub enum VolumeError {
     UsedMeanwhile { name: String },
     #[error("{path} has data from an earlier use of this host: move it elsewhere, or delete it")]
     Leftover { path: PathBuf },
+    #[error("cannot move {path}: {obstacle}")]
+    Immovable {
+        path: PathBuf,
+        obstacle: host_directory::Obstacle,
+    },
     #[error("cannot {action} {path}")]
     Io {
         action: &'static str,

@@ -245,7 +245,7 @@ fn unmount_with(directory: &Path, flags: MntFlags) -> Result<(), VolumeError> {
 }
 
 /// Returns the mount points at or under a directory, in mount order.
-fn mounted_below(directory: &Path) -> Result<Vec<PathBuf>, VolumeError> {
+pub(super) fn mounted_below(directory: &Path) -> Result<Vec<PathBuf>, VolumeError> {
     // The mount table has paths with all links resolved. The path of a descriptor would not do: it
     // gets a suffix once the source of a bind mount is deleted.
     let resolved = if_exists::found(fs::canonicalize(directory));

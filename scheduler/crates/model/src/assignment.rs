@@ -30,7 +30,7 @@ use crate::plugin::Plugin;
 use crate::route_rules::TrustedProxies;
 use crate::service::RestartPolicy;
 use crate::source_ranges::SourceRanges;
-use crate::task::{DesiredState, StopRequest};
+use crate::task::{AnonymousMounts, DesiredState, StopRequest};
 use crate::time::Timestamp;
 use crate::volume::VolumeSpec;
 
@@ -167,6 +167,9 @@ pub struct AssignedTask {
     /// container fails if they are gone.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub had_anonymous_volumes: bool,
+    /// The anonymous volumes that the container has had so far, possibly on another node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub anonymous_mounts: Option<AnonymousMounts>,
     /// Whether the node must hold off creating the container: after a restore, another worker may
     /// have newer data.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

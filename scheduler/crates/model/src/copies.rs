@@ -60,6 +60,11 @@ impl CopyKind {
         matches!(self, Self::Own { .. })
     }
 
+    /// Returns whether it is to be deleted, now or after a move.
+    pub fn is_doomed(self) -> bool {
+        matches!(self, Self::Predecessor | Self::Obsolete)
+    }
+
     /// Returns whether it is data that is kept for a user to decide about.
     pub fn is_unused(self) -> bool {
         matches!(self, Self::Former | Self::Foreign)
@@ -335,8 +340,7 @@ impl Copies {
 
     /// Keeps the copies that are to be deleted, now or after a move.
     pub fn cancel_deletions(&mut self) {
-        let is_doomed = |kind| matches!(kind, CopyKind::Predecessor | CopyKind::Obsolete);
-        self.replace(is_doomed, CopyKind::Former);
+        self.replace(CopyKind::is_doomed, CopyKind::Former);
     }
 
     /// Forgets a node whose copy is gone, and is not missed.

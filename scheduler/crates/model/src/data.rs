@@ -1,7 +1,7 @@
 //! Persistent data, and the records of where it is.
 //!
 //! Every piece of data has its [`Copies`]. A named volume has them in its own row, and an anonymous
-//! volume is on its container's node. [`DataRecord`]s cover the rest: bind-mounted host paths, and
+//! volume is on the node of the container that has its name in its status. [`DataRecord`]s cover the rest: bind-mounted host paths, and
 //! anonymous volumes that were lost, or found without their container.
 
 use std::fmt;
@@ -69,6 +69,11 @@ impl fmt::Display for Data {
             }
         }
     }
+}
+
+/// Returns whether the [name](Data::name) of some data is a host path. No other name has a slash.
+pub fn is_path(name: &str) -> bool {
+    name.starts_with('/')
 }
 
 /// What a node finds at a host path.

@@ -223,6 +223,9 @@ pub struct LastFailure {
 /// The names of the volumes that a container mounts through `volumes_from`, directly or transitively.
 pub type BorrowedVolumes = Arc<BTreeSet<String>>;
 
+/// The generated names of a container's anonymous volumes, by their path in the container.
+pub type AnonymousMounts = Arc<BTreeMap<String, String>>;
+
 /// The observed state of a task. From `Preparing` on, its node reports it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TaskStatus {
@@ -254,6 +257,9 @@ pub struct TaskStatus {
     /// The container has anonymous volumes, or is about to take over its predecessor's anonymous volumes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub anonymous_volumes: bool,
+    /// Which volumes those are. `None` if its node has not reported any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub anonymous_mounts: Option<AnonymousMounts>,
     /// The container keeps these volumes after their source has been removed. `None` if it has no
     /// `volumes_from`, or if its node has not reported them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -286,6 +292,7 @@ impl TaskStatus {
             finished_at: None,
             image_id: None,
             anonymous_volumes: false,
+            anonymous_mounts: None,
             borrowed_volumes: None,
             stale_namespace: false,
             ports: BTreeMap::new(),
@@ -297,6 +304,12 @@ impl TaskStatus {
     /// of its bind mounts.
     pub fn was_prepared(&self) -> bool {
         self.image_id.is_some() || self.started_at.is_some()
+    }
+
+    /// Returns the names in [`Self::anonymous_mounts`].
+    pub fn anonymous_names(&self) -> impl Iterator<Item = &str> {
+        let known = self.anonymous_mounts.iter();
+        known.flat_map(|mounts| mounts.values().map(String::as_str))
     }
 
     /// Returns the names in [`Self::borrowed_volumes`].
@@ -331,6 +344,9 @@ impl TaskStatus {
     pub fn followed_by(&self, mut next: Self) -> Self {
         let is_first_answer = next.image_id.is_some() && self.image_id.is_none();
         next.anonymous_volumes |= self.anonymous_volumes && !is_first_answer;
+        if next.anonymous_volumes && next.anonymous_mounts.is_none() {
+            next.anonymous_mounts.clone_from(&self.anonymous_mounts);
+        }
         if next.borrowed_volumes.is_none() {
             next.borrowed_volumes.clone_from(&self.borrowed_volumes);
         }

@@ -125,6 +125,10 @@ pub struct Volume {
     /// the last of those containers; the data is kept.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_anonymous: bool,
+    /// Whether the row only stands for an anonymous volume or a host directory that is being moved. It is not
+    /// listed, and no node creates anything for it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_for_move: bool,
     /// Whether a user has removed the volume. The row is removed when the node reports that the
     /// data is deleted.
     pub removing: bool,
@@ -161,6 +165,7 @@ impl Volume {
             leases: Leases::default(),
             replaced_loss_at: None,
             is_anonymous: false,
+            is_for_move: false,
             removing: false,
             created_at,
         }

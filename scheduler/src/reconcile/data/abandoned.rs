@@ -122,6 +122,7 @@ fn relocate(draft: &mut Draft<'_>, last: &Task, node: &NodeId) {
         task.created_at = draft.now;
     }
     task.status.anonymous_volumes = true;
+    task.status.anonymous_mounts = None;
     slot::relocate(draft, task);
 }
 

@@ -429,7 +429,7 @@ impl StackMounts {
 }
 
 /// Returns a container's bind mounts, with templates such as `{{.Task.Slot}}` expanded.
-fn mounts_of(state: &State, spec: &ServiceSpec, task: Option<&Task>) -> Vec<BindMount> {
+pub(super) fn mounts_of(state: &State, spec: &ServiceSpec, task: Option<&Task>) -> Vec<BindMount> {
     let mounts: Vec<BindMount> = bind_mounts(&spec.container).collect();
     let has = |text: &str| mounts.iter().any(|mount| mount.path.contains(text));
     let has_templates = mounts.iter().any(|mount| is_template(&mount.path));

@@ -55,7 +55,8 @@ pub(crate) fn observe(draft: &mut Draft<'_>, node: &NodeId, present: &[VolumeSpe
     let is_ahead = is_ahead(draft, &node.id);
     let present: BTreeMap<&str, &VolumeSpec> =
         (present.iter().map(|spec| (spec.name.as_str(), spec))).collect();
-    for volume in state.volumes.values().filter(|volume| !volume.removing) {
+    let volumes = state.volumes.values();
+    for volume in volumes.filter(|volume| !volume.removing && !volume.is_for_move) {
         let is_present = present.contains_key(volume.spec.name.as_str());
         if volume.node() == Some(&node.id) {
             let former_name = volume.spec.set_aside_from.as_deref();

@@ -22,12 +22,12 @@ pub(crate) fn location(state: &State, data: &Data) -> Option<Location> {
     copies(state, data)?.location()
 }
 
-/// Returns all data with a record. A volume that stands for a bind mount is not data of its own.
+/// Returns all data with a record. A volume that only stands for other data is not data of its own.
 pub(super) fn all(state: &State) -> impl Iterator<Item = (Data, &Copies)> {
     let volumes = state
         .volumes
         .iter()
-        .filter(|(_, volume)| !volume.spec.is_for_bind);
+        .filter(|(_, volume)| !volume.spec.is_for_bind && !volume.is_for_move);
     let volumes =
         volumes.map(|(name, volume)| (Data::Volume { name: name.clone() }, &volume.copies));
     volumes.chain(

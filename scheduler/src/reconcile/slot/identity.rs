@@ -37,6 +37,7 @@ pub(crate) fn new_container(
     let stays_with = heir_of.or_else(|| replaces.filter(has_local_data));
     let mut status = TaskStatus::new(TaskState::New, draft.now, "created");
     status.anonymous_volumes = heir_of.is_some();
+    status.anonymous_mounts = heir_of.and_then(|old| old.status.anonymous_mounts.clone());
     let mut former_ports = replaces.map(Task::ports_to_keep).unwrap_or_default();
     let ports = &service.spec.container.ports;
     former_ports.retain(|key, _| ports.iter().any(|port| port.key() == *key));

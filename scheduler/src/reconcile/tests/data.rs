@@ -37,7 +37,7 @@ fn up(fleet: &mut Fleet, services: &str, files: &str) {
     try_up(fleet, "shop", "/shop", services, files).unwrap();
 }
 
-fn try_up(
+pub(super) fn try_up(
     fleet: &mut Fleet,
     name: &str,
     directory: &str,
@@ -131,7 +131,7 @@ fn run(fleet: &mut Fleet, command: Command) -> Result<(), CommandError> {
     Ok(())
 }
 
-fn down(fleet: &mut Fleet) {
+pub(super) fn down(fleet: &mut Fleet) {
     let command = Command::RemoveStack {
         stack: "shop".into(),
         services: Vec::new(),

@@ -60,8 +60,8 @@ fn data_that_cannot_move_is_named_with_the_reason() {
     );
     check_moves(
         "n1\nn2",
-        "db v1 writes /srv/db",
-        "bind mount `/srv/db`: only named volumes can move",
+        "db v1 writes /var/lib",
+        "bind mount `/var/lib`: cannot move to n2: it belongs to its host; mount it with `:ro`, or mount only the project's own directory",
     );
     check_moves(
         "n1\nn2",

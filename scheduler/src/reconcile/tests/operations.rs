@@ -28,7 +28,7 @@ fn stage(fleet: &Fleet, id: OperationId) -> Stage {
 }
 
 /// Takes the steps of a worker whose transfers succeed, up to a stage.
-fn work_until(fleet: &mut Fleet, id: OperationId, is_there: impl Fn(&Stage) -> bool) {
+pub(super) fn work_until(fleet: &mut Fleet, id: OperationId, is_there: impl Fn(&Stage) -> bool) {
     for _ in 0..20 {
         if is_there(&stage(fleet, id)) {
             return;

@@ -127,6 +127,7 @@ pub(super) async fn all(
     let named = state
         .volumes
         .iter()
+        .filter(|(_, volume)| !volume.is_for_move)
         .map(|(name, volume)| (name.clone(), VolumeRow::named(volume)));
     // An anonymous volume that is mounted by name appears in both lists.
     Ok(named.chain(anonymous).collect())

@@ -568,7 +568,7 @@ described_endpoints! {
         /// Receives the passes of a volume, and replaces its data on this host after the last one.
         ReceiveVolume { name } = POST "/x/host/volumes/{name}/receive",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,
-            request: Archive, response: Lines<CopyReceipt>;
+            query: [overwrite], request: Archive, response: Lines<CopyReceipt>;
         /// Lets another node pull an image from this host for a minute.
         GrantImage = POST "/x/host/images/grant",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,

@@ -224,6 +224,7 @@ fn volumes_with_data(state: &State) -> Vec<String> {
     let volumes = state.volumes.values().filter(|volume| {
         volume.node().is_some()
             && !volume.removing
+            && !volume.is_for_move
             && volume.spec.is_plain()
             && volume.spec.set_aside_from.is_none()
     });

@@ -138,7 +138,7 @@ pub(crate) async fn host(
         E::DeleteFormerLogs { name } => former::host_remove(&context, &request, name).await,
         E::ReadVolume { name } => volumes::host_read(&context, request, name).await,
         E::SendVolume { name } => volumes::host_send(&context, request, name).await,
-        E::ReceiveVolume { name } => volumes::passes::receive(&context, name, request.take_body()).await,
+        E::ReceiveVolume { name } => volumes::passes::receive(&context, name, request.params.flag("overwrite"), request.take_body()).await,
         E::WriteVolume { name } => volumes::host_write(&context, request, name).await,
         E::HostPulls => Ok(Json(context.puller.status().await)),
         E::HostImageUsage => delivery::nodes::own_usage(&context).await.map(Json),

@@ -9,6 +9,7 @@
 //! For a backup, containers go on if they can be paused, or have commands that make their files consistent.
 //! Moves and the restores of snapshots are [operations](super::operations).
 
+mod ends;
 mod hooks;
 mod host;
 mod lease;

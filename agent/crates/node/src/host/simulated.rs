@@ -142,6 +142,7 @@ impl Host for SimulatedHost {
                 Done::Prepared {
                     image_id: format!("sha256:{image}"),
                     anonymous_volumes: false,
+                    anonymous_mounts: None,
                     borrowed_volumes: None,
                 }
             }

@@ -33,6 +33,7 @@ pub fn task(id: &str, desired: DesiredState) -> AssignedTask {
         adopts_volumes: false,
         has_network_sidecars: false,
         had_anonymous_volumes: false,
+        anonymous_mounts: None,
         is_held: false,
         refusal: None,
         autonomy: Default::default(),

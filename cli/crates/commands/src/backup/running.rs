@@ -24,8 +24,8 @@ pub(crate) struct RunningBefore {
 }
 
 impl RunningBefore {
-    /// Lists the containers that mount one of these volumes or host paths. If `names` is empty, any
-    /// mount matches.
+    /// Lists the containers that have one of these names, or mount one of these volumes or host paths. If
+    /// `names` is empty, any mount matches.
     pub(crate) async fn list(client: &Client, names: &[String]) -> Result<Self, CliError> {
         Self::matching(client, names, |it| it.state != "restarting").await
     }
@@ -49,7 +49,11 @@ impl RunningBefore {
         };
         let users = containers
             .iter()
-            .filter(|container| counts(container) && container.mounts.iter().any(is_copied));
+            .filter(|container| counts(container))
+            .filter(|container| {
+                container.mounts.iter().any(is_copied)
+                    || names.iter().any(|name| name == container.name())
+            });
         Ok(Self {
             ids: users.clone().map(|it| it.id.clone()).collect(),
             healthy: (users.filter(|user| {

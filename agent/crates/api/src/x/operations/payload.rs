@@ -28,11 +28,15 @@ impl Payload {
         let state = context.state();
         let mut downloads = BTreeMap::<&NodeId, Vec<_>>::new();
         match goal {
-            Goal::Move { sources, to, .. } => {
+            Goal::Move {
+                sources,
+                to,
+                overwrite,
+            } => {
                 let replicas = volume_copies::moving_replicas(&state, &goal.volumes(), to);
                 prefetch::images(context, &replicas, to).await?;
                 return Ok(Self::Transfers(
-                    transfer::precopy(context, sources, to).await?,
+                    transfer::precopy(context, sources, to, *overwrite).await?,
                 ));
             }
             Goal::Restore {

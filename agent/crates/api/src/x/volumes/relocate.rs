@@ -1,8 +1,9 @@
-//! Moves volumes to another node, with the containers that use them.
+//! Moves volumes and the directories of bind mounts to another node, with the containers that use them.
 
 use std::collections::BTreeMap;
 
 use scheduler::operations::moves;
+use scheduler::reconcile::data::movable;
 use wharfie_api_types::x::volume::MoveRequest;
 use wharfie_model::operation::Goal;
 
@@ -23,11 +24,12 @@ pub(in crate::x) async fn run(context: &Context, request: MoveRequest) -> ApiRes
         overwrite,
     } = request;
     let to = node_id(context, &node)?;
+    let volumes = movable::resolve(&context.state(), &volumes, &to);
     moves::check(&context.state(), &volumes, &to, overwrite)?;
     wait_for_restored_workers(context).await?;
     let (state, mut sources, mut staying) = (context.state(), BTreeMap::new(), Vec::new());
     for name in volumes {
-        match home(&state, &name)? {
+        match movable::home(&state, &name).map_or_else(|| home(&state, &name), Ok)? {
             home if *home == to => staying.push(name),
             home => drop(sources.insert(name, home.clone())),
         }

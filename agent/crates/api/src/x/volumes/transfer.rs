@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt as _;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use scheduler::reconcile::{slot, volume_copies};
 use tokio::io::{AsyncBufReadExt as _, Lines};
 use tokio::sync::mpsc;
@@ -42,10 +43,11 @@ pub(in crate::x) async fn precopy(
     context: &Arc<Context>,
     from: &BTreeMap<String, NodeId>,
     to: &NodeId,
+    overwrite: bool,
 ) -> Result<Vec<Transfer>, EngineError> {
     let mut transfers = Vec::new();
     for (name, node) in from {
-        transfers.push(Transfer::open(context, name, node, to).await?);
+        transfers.push(Transfer::open(context, name, node, to, overwrite).await?);
     }
     let is_in_use = |name: &String| {
         let users = volume_copies::moving(&context.state(), name, to);
@@ -87,9 +89,12 @@ impl Transfer {
         volume: &str,
         from: &NodeId,
         to: &NodeId,
+        overwrite: bool,
     ) -> Result<Self, EngineError> {
         let state = context.state();
-        let path = |verb: &str| format!("/x/host/volumes/{volume}/{verb}");
+        let escaped = utf8_percent_encode(volume, NON_ALPHANUMERIC).to_string();
+        let path = |verb: &str| format!("/x/host/volumes/{escaped}/{verb}");
+        let receive = path(&format!("receive?overwrite={}", u8::from(overwrite)));
         let (pass_tx, requests) = body_channel();
         let chunks = match proxy::volume_target(context, &state, from, volume)? {
             Some(target) => {
@@ -99,8 +104,11 @@ impl Transfer {
         };
         let (chunk_tx, data) = body_channel();
         let receipts = match proxy::volume_target(context, &state, to, volume)? {
-            Some(target) => proxy::post_stream(context, target, &path("receive"), data).await?,
-            None => passes::receive(context, volume, data).await?.0.into_body(),
+            Some(target) => proxy::post_stream(context, target, &receive, data).await?,
+            None => passes::receive(context, volume, overwrite, data)
+                .await?
+                .0
+                .into_body(),
         };
         let name = |id: &NodeId| {
             state

@@ -30,7 +30,7 @@ pub(super) struct Args {
     /// Fail if the command has not finished after this many seconds; 0 means no limit
     #[arg(long, value_name = "SECONDS", requires = "wait")]
     wait_timeout: Option<u64>,
-    /// Move named volumes to other nodes with their containers, instead of stopping the containers
+    /// Move volumes and bind mounts to other nodes with their containers, instead of stopping the containers
     #[arg(long)]
     move_volumes: bool,
     /// ID, ID prefix or hostname; `self` is the current node

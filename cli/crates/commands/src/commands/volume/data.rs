@@ -134,12 +134,13 @@ async fn confirm_replacement(client: &Client, volume: &str, file: &Path) -> Resu
     ))
 }
 
-/// Move volumes to another node, along with the containers that use them
+/// Move volumes and bind mounts to another node, along with the containers that use them
 #[derive(Debug, clap::Args)]
 pub(super) struct MoveArgs {
-    /// Overwrite an existing copy of the volume on the node
+    /// Overwrite an existing copy of the data on the node
     #[arg(long)]
     overwrite: bool,
+    /// Name of a volume, source path of a bind mount, or name of a container with anonymous volumes
     #[arg(required = true, value_name = "VOLUME")]
     volumes: Vec<String>,
     #[arg(required = true)]
@@ -150,7 +151,7 @@ impl MoveArgs {
     pub(super) async fn run(self, context: &Context) -> CommandResult {
         let client = context.client().await?;
         let request = MoveRequest {
-            volumes: self.volumes,
+            volumes: (self.volumes.iter().map(|data| data_name(data))).collect::<Result<_, _>>()?,
             node: self.node,
             overwrite: self.overwrite,
         };
@@ -158,7 +159,7 @@ impl MoveArgs {
             .watch(&client, Stopped::Any, FailedHook::Warns)
             .await?;
         volume_move::run(&client, &request).await?;
-        for volume in &request.volumes {
+        for volume in &self.volumes {
             output::line(volume);
         }
         Ok(ExitCode::SUCCESS)
