@@ -23,6 +23,7 @@ use wharfie_model::pending_deployment::PendingDeployment;
 use wharfie_model::task::{DesiredState, Task};
 
 use self::drain::DrainStep;
+use crate::reconcile::data::movable;
 use crate::reconcile::volume_copies;
 use crate::state::State;
 
@@ -164,7 +165,7 @@ pub(crate) fn closed_destination<'a>(
         .destinations()
         .into_iter()
         .find_map(|(name, to)| {
-            let moves = state.volumes.get(name)?.node()? != to;
+            let moves = movable::home(state, name)? != to;
             (state.nodes.get(to)).filter(|node| moves && node.availability != Availability::Active)
         })
 }

@@ -9,6 +9,7 @@
 //! For a backup, [`quiesce`] chooses whether they stop, are paused, or only run their commands.
 //! Moves, backups into the repository and their restores are [operations](super::operations).
 
+mod ends;
 mod hooks;
 mod host;
 mod lease;
