@@ -26,13 +26,9 @@ pub use publisher::{AssignmentPublisher, PublishedAssignments};
 
 pub use http::given_certificate;
 pub use labels::labels;
-pub(crate) use overlay::is_ingress_node;
-pub(crate) use overlay::spans_nodes;
-pub(crate) use placeholders::container_data;
 pub use placeholders::filled_container;
 pub(crate) use placeholders::{filled_for_slot, template_inputs};
 pub use published::{Backend, ServedRoute, served_routes};
-pub(crate) use published::{ingress_networks, is_published};
 pub(crate) use rules::assigned as assigned_rules;
 pub use rules::rule_problem;
 
@@ -42,30 +38,23 @@ use std::sync::Arc;
 
 use wharfie_model::assignment::{AssignedInterface, AssignedIpv6, AssignedTask};
 use wharfie_model::cluster::Secret;
-use wharfie_model::container::{
-    ContainerSpec, NamespaceMode, NetworkAttachment, NetworkMode, Sibling,
-};
+use wharfie_model::container::{ContainerSpec, NetworkMode};
 use wharfie_model::dependency;
-use wharfie_model::id::{ContainerId, NetworkId, NodeId};
+use wharfie_model::id::NetworkId;
 use wharfie_model::image::registry_of;
-use wharfie_model::join::{Join, Namespace};
 use wharfie_model::network::{Attachment, Network};
 use wharfie_model::service::{Service, ServiceSpec};
 use wharfie_model::task::{DesiredState, StopRequest, Task, TaskState};
 
 use crate::reconcile::data::{abandoned, awaited, host_paths};
-use crate::reconcile::{owners, slot};
+pub use crate::reconcile::joined::joined_containers;
 use crate::scope::sharing;
 use crate::state::State;
+use crate::state::ingress::gateway_order;
+pub use crate::state::specs::spec_of;
 
 pub(crate) fn epoch(state: &State) -> u64 {
     state.cluster.as_ref().map_or(0, |cluster| cluster.epoch)
-}
-
-/// Returns the spec of the version that a task runs.
-pub fn spec_of<'a>(state: &'a State, task: &Task) -> Option<&'a Arc<ServiceSpec>> {
-    let service = state.service_of(task)?;
-    Some(service.versions.get(&task.version).unwrap_or(&service.spec))
 }
 
 /// An update may have finished while an old container [still drains](Task::is_draining_idle). If the user
@@ -215,77 +204,6 @@ pub(crate) fn interfaces(
         });
     }
     interfaces
-}
-
-/// Returns a sort key: the network with the highest key gets the default route.
-fn gateway_order(network: &Network, request: &NetworkAttachment) -> (i32, bool) {
-    (request.gateway_priority, network.ipv6.is_some())
-}
-
-/// Returns the containers whose namespaces or volumes a task shares, by kind.
-pub fn joined_containers(
-    state: &State,
-    service: &Service,
-    spec: &ContainerSpec,
-    task: &Task,
-) -> BTreeMap<Join, ContainerId> {
-    let node = task.node.as_ref().filter(|_| service.is_on_each_node());
-    joins(state, spec, |name| {
-        let owner = state.service_named(service.stack.as_deref()?, name)?;
-        owners::container(state, owner, task.slot, node, Some(task))
-    })
-}
-
-/// Like [`joined_containers`], for a container that may not exist yet. `node` is the node of a
-/// global service's container.
-pub(crate) fn joined_from(
-    state: &State,
-    stack: Option<&str>,
-    spec: &ContainerSpec,
-    slot: u32,
-    node: Option<&NodeId>,
-) -> BTreeMap<Join, ContainerId> {
-    joins(state, spec, |name| {
-        owners::container(state, state.service_named(stack?, name)?, slot, node, None)
-    })
-}
-
-/// `of_service` returns the container of another service in the stack.
-fn joins(
-    state: &State,
-    spec: &ContainerSpec,
-    of_service: impl Fn(&str) -> Option<ContainerId>,
-) -> BTreeMap<Join, ContainerId> {
-    let mut joins = BTreeMap::new();
-    let mut join = |kind: Join, container: Option<ContainerId>| {
-        joins.extend(container.map(|container| (kind, container)));
-    };
-    let network = Join::Namespace(Namespace::Network);
-    match &spec.network {
-        NetworkMode::Service(name) => join(network, of_service(name)),
-        NetworkMode::Container(name) => join(network, container_joined(state, name)),
-        NetworkMode::Attached(_) | NetworkMode::Host | NetworkMode::None => {}
-    }
-    for (kind, mode) in [(Namespace::Pid, &spec.pid), (Namespace::Ipc, &spec.ipc)] {
-        let kind = Join::Namespace(kind);
-        match mode {
-            NamespaceMode::Service(name) => join(kind, of_service(name)),
-            NamespaceMode::Container(name) => join(kind, container_joined(state, name)),
-            NamespaceMode::Private | NamespaceMode::Host | NamespaceMode::Shareable => {}
-        }
-    }
-    for from in &spec.volumes_from {
-        let container = match &from.container {
-            Sibling::Service(name) => of_service(name),
-            Sibling::Container(name) => container_joined(state, name),
-        };
-        join(from.key(), container);
-    }
-    joins
-}
-
-fn container_joined(state: &State, name: &str) -> Option<ContainerId> {
-    slot::joined(state, name).map(|task| task.container.clone())
 }
 
 /// Returns the registry credentials for a container whose image may still have to be pulled.

@@ -33,11 +33,12 @@ pub mod sources;
 mod alerts;
 mod backups;
 mod balancers;
+mod canary_checks;
 mod clock;
 mod cluster;
 mod container;
 mod data;
-mod deploy;
+pub(crate) mod deploy;
 mod excluded;
 mod fencing;
 mod former_content;
@@ -80,14 +81,15 @@ use crate::reconcile::{self, reconcile};
 use crate::scope::sharing;
 use crate::state::draft::IdGenerator;
 use crate::state::load::LoadHistory;
+use crate::state::load::trend::Reading;
 use crate::state::{Batch, Change, Draft, RequestId, State};
 
 pub use cluster::find_node;
 pub use command::{Command, DeployOptions, Reply};
 pub use deploy::base::Base;
 pub use deploy::check_limits;
+pub(crate) use deploy::stop_first;
 pub(crate) use deploy::storage::sets_backup;
-pub(crate) use deploy::{steps, stop_first};
 pub use error::{CommandError, NodeBusyReason};
 pub use operation::refusal as operation_refusal;
 pub use quorum::{RaftProgress, RaftStatus};
@@ -411,7 +413,7 @@ impl ControlPlane {
         let has_load = report.load.is_some();
         if let Some(load) = report.load.take() {
             let history = Arc::make_mut(&mut self.load);
-            self.needs_reconcile |= history.record(&self.state, &node, load, now);
+            self.needs_reconcile |= history.record(&self.state, &node, load, now, Reading::of);
         }
         let applied = report.balancers_applied.take();
         let last = self.publisher.assignments().number(&node);

@@ -16,10 +16,11 @@ use wharfie_model::node_health::{NodeCondition, TaskObstacle};
 use wharfie_model::service::Service;
 use wharfie_model::stack::Stack;
 
-use crate::assignment::{is_ingress_node, rule_problem};
+use crate::assignment::rule_problem;
 use crate::availability;
 use crate::reconcile::node_conditions::NodeConditions;
 use crate::state::State;
+use crate::state::ingress::is_ingress_node;
 
 /// Returns a deployment's warnings about the nodes whose firewalls close the ports of its domains.
 /// `own` replaces the last report of one node, which a node that has just started has yet to send.

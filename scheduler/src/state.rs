@@ -11,10 +11,15 @@
 
 pub mod change;
 pub mod draft;
+pub(crate) mod history;
+pub(crate) mod ingress;
 pub mod load;
 pub(crate) mod reads;
+pub(crate) mod rebalance_plan;
+pub(crate) mod reply;
 pub(crate) mod resource_usage;
 pub mod shared_map;
+pub(crate) mod specs;
 
 mod digest;
 mod index;
@@ -52,8 +57,8 @@ use wharfie_model::unclean_stop::UncleanStop;
 use wharfie_model::volume::Volume;
 
 use self::index::Index;
+use self::reply::Reply;
 use self::resource_usage::{Claim, Load};
-use crate::control_plane::command::Reply;
 
 pub use change::{Batch, Change};
 pub use draft::Draft;

@@ -14,13 +14,8 @@ use wharfie_model::node::Node;
 use wharfie_model::service::Service;
 use wharfie_model::task::{Task, TaskState};
 
+use crate::state::ingress::{is_ingress_node, spans_nodes};
 use crate::state::{State, is_on_node};
-
-/// Returns whether there are several nodes that need tunnels.
-pub(crate) fn spans_nodes(state: &State) -> bool {
-    let mut nodes = state.nodes.values().filter(|node| node.address.is_some());
-    nodes.nth(1).is_some()
-}
 
 /// An endpoint with its node.
 pub(super) type EndpointOnNode = (RemoteEndpoint, NodeId);
@@ -92,14 +87,6 @@ pub(super) fn ingress_targets(
         }
     }
     targets
-}
-
-/// Returns whether a node serves published ports and domains. Every node does, unless the cluster
-/// specifies an ingress label.
-pub(crate) fn is_ingress_node(state: &State, node: &NodeId) -> bool {
-    let cluster = state.cluster.as_ref();
-    let label = cluster.and_then(|cluster| cluster.settings.ingress_label.as_ref());
-    label.is_none_or(|label| (state.nodes.get(node)).is_some_and(|node| label.is_on(node)))
 }
 
 /// Returns the ingress nodes' own endpoints on a network.

@@ -31,7 +31,7 @@ use super::names::{self, DnsRecords};
 use super::overlay::{self, EndpointOnNode, Overlay, TargetsByNode, TunnelEnd};
 use super::published::{self, IngressService};
 use super::{assigned, epoch, login, spec_of};
-use crate::state::{SharedMap, State, Table, is_on_node};
+use crate::state::{SharedMap, State, Table, ingress, is_on_node};
 
 /// The parts of all assignments at one revision. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -157,7 +157,7 @@ impl ClusterPart {
             trusted_cas: cluster
                 .map_or_else(Vec::new, |cluster| cluster.certificate_authority.trusted()),
             plugins: state.plugins.values().cloned().collect(),
-            spans_nodes: overlay::spans_nodes(state),
+            spans_nodes: ingress::spans_nodes(state),
         }
     }
 }
@@ -168,7 +168,7 @@ impl NodePart {
             role: node.role,
             is_handed_over: node.health.handover == Some(Handover::Complete),
             is_drained: node.availability == Availability::Drain,
-            is_ingress: overlay::is_ingress_node(state, &node.id),
+            is_ingress: ingress::is_ingress_node(state, &node.id),
             tunnel_end: TunnelEnd::of(node),
         }
     }

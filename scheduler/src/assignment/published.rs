@@ -23,10 +23,11 @@ use wharfie_model::service::{Service, ServiceMode, ServiceSpec};
 use wharfie_model::source_ranges::SourceRanges;
 use wharfie_model::task::{DesiredState, Task, TaskState};
 
-use super::overlay::{preserves_client_ip, spans_nodes};
-use super::{gateway_order, http, rules, spec_of, trial};
+use super::overlay::preserves_client_ip;
+use super::{http, rules, spec_of, trial};
 use crate::reconcile::slot;
 use crate::state::State;
+use crate::state::ingress::{ingress_network, ingress_networks, is_published, spans_nodes};
 
 /// Returns whether the nodes publish a service's ports. In a cluster they do so for every service:
 /// even a single container may run on any node, and may move. A container that was started before
@@ -145,15 +146,6 @@ pub fn served_routes<'a>(state: &'a State, service: &'a Service) -> Vec<ServedRo
             })
             .collect(),
     }
-}
-
-/// Returns whether any version of the service has ingress ports or domains.
-pub(crate) fn is_published(service: &Service) -> bool {
-    let mut specs = service.versions.values().chain([&service.spec]);
-    !service.is_standalone()
-        && specs.any(|spec| {
-            !spec.routes.is_empty() || spec.container.ports.iter().any(PublishedPort::is_ingress)
-        })
 }
 
 impl IngressService {
@@ -576,34 +568,6 @@ fn has_from_range(task: &Task, spec: &ServiceSpec, (number, protocol): HostPort)
 fn publishes(spec: &ServiceSpec, (number, protocol): HostPort) -> bool {
     let mut ports = spec.container.ports.iter();
     ports.any(|port| port.protocol == protocol && port.published == Some((number, number)))
-}
-
-/// Returns the networks that published ports are forwarded on: one per version, current version
-/// first.
-pub(crate) fn ingress_networks<'a>(
-    state: &'a State,
-    service: &'a Service,
-) -> impl Iterator<Item = &'a NetworkId> {
-    let older = service.versions.values().rev();
-    let specs = [&service.spec].into_iter().chain(older);
-    specs.filter_map(|spec| ingress_network(state, spec))
-}
-
-/// Returns the network with the default route, or otherwise the first external network.
-fn ingress_network<'a>(state: &'a State, spec: &ServiceSpec) -> Option<&'a NetworkId> {
-    let NetworkMode::Attached(requested) = &spec.container.network else {
-        return None;
-    };
-    let external = requested.iter().filter_map(|request| {
-        let network = state.network_named(&request.network)?;
-        let order = (gateway_order(network, request), request.priority);
-        (network.spec.can_publish()).then_some((order, &network.id))
-    });
-    let mut networks: Vec<_> = external.collect();
-    // The first network wins a tie.
-    networks.reverse();
-    let (_, network) = networks.into_iter().max_by_key(|(order, _)| *order)?;
-    Some(network)
 }
 
 /// Returns whether a container needs the published ports, or is about to. As in Docker, a stopped

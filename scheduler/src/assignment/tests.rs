@@ -1,3 +1,5 @@
+use wharfie_model::container::NetworkAttachment;
+use wharfie_model::id::NodeId;
 use wharfie_model::network::NetworkSpec;
 use wharfie_model::node::Role;
 use wharfie_model::task::{HealthStatus, TaskState, TaskStatus};

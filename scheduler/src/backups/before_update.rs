@@ -233,19 +233,6 @@ pub(crate) fn retire_undone_versions(draft: &mut Draft<'_>, stack: &str) {
     }
 }
 
-/// Forgets the snapshots of a volume that moves. Its former node deletes them.
-pub(crate) fn forget_all(draft: &mut Draft<'_>, volume: &str) {
-    let deployments = draft
-        .state()
-        .deployments
-        .values()
-        .filter(|it| it.snapshots.contains_key(volume));
-    for mut deployment in Vec::from_iter(deployments.cloned()) {
-        Arc::make_mut(&mut deployment).snapshots.remove(volume);
-        draft.push(Change::SetDeployment(deployment));
-    }
-}
-
 fn alternatives(state: &State, stack: &str) -> String {
     let with_snapshots = history::deployments(state, stack).filter(|it| !it.snapshots.is_empty());
     match Vec::from_iter(with_snapshots.map(|it| format!("`--to {}`", it.number.saturating_sub(1)))).join(", ") {

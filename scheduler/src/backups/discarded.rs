@@ -5,7 +5,7 @@ use std::time::Duration;
 use wharfie_model::time::Timestamp;
 use wharfie_model::volume::Volume;
 
-use super::take_back::origin;
+use crate::reconcile::data::set_aside::origin;
 use crate::state::State;
 
 /// How long a restore is reported if there is no former copy, whose removal would end the report.
@@ -24,18 +24,6 @@ pub(crate) struct Discarded<'a> {
 pub(crate) fn all(state: &State, now: Timestamp) -> impl Iterator<Item = Discarded<'_>> {
     let volumes = state.volumes.values().filter(|it| !it.removing);
     volumes.filter_map(move |it| set_aside(state, it).or_else(|| without_copy(it, now)))
-}
-
-/// Returns whether a restore of this volume replaces data of which no node has a copy.
-pub(crate) fn is_total_loss(state: &State, volume: &Volume) -> bool {
-    let status = volume.backup_status();
-    let is_its_copy = |other: &Volume| {
-        origin(other) == Some(&volume.spec.name) && Some(other.created_at) > status.restored_at
-    };
-    // After `cluster restore`, there is no snapshot of its own yet.
-    volume.copies.is_lost()
-        && status.latest.is_some()
-        && !state.volumes.values().any(|it| is_its_copy(it))
 }
 
 fn set_aside<'a>(state: &State, aside: &'a Volume) -> Option<Discarded<'a>> {

@@ -25,12 +25,11 @@ use super::retention::utc;
 use crate::assignment::spec_of;
 use crate::control_plane::CommandError;
 use crate::operations;
+pub use crate::reconcile::data::set_aside::SET_ASIDE_LABEL;
+use crate::reconcile::data::set_aside::is_being_set_aside;
 use crate::reconcile::data::{self, awaited, loss};
 use crate::reconcile::{fencing, nodes, own_volumes, place, slot, volume_copies};
 use crate::state::{Change, Draft, State};
-
-/// The label of a volume that was set aside. Its value is the volume's former name.
-pub const SET_ASIDE_LABEL: &str = "wharfie.set-aside-from";
 
 /// Returns the groups of volumes that `on_node_loss: restore` asks for now.
 pub fn due(state: &State) -> BTreeSet<Vec<String>> {
@@ -288,12 +287,6 @@ pub(crate) fn set_aside(draft: &mut Draft<'_>, volumes: &[String]) -> Result<(),
         }
     }
     Ok(())
-}
-
-/// Returns whether a node still has to rename its former data of this volume.
-pub(crate) fn is_being_set_aside(state: &State, volume: &str, node: &NodeId) -> bool {
-    let mut volumes = state.volumes.values();
-    volumes.any(|it| it.spec.set_aside_from.as_deref() == Some(volume) && it.node() == Some(node))
 }
 
 /// Completes the sentence "waiting …" for a container on a node that is down, unless it only waits for that node.

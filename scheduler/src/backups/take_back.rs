@@ -12,14 +12,9 @@ use std::sync::Arc;
 use wharfie_model::id::NodeId;
 use wharfie_model::volume::Volume;
 
-use super::failover::SET_ASIDE_LABEL;
+use crate::reconcile::data::set_aside::origin;
 use crate::reconcile::volume_copies;
 use crate::state::{Change, Draft, State};
-
-/// Returns the name of the volume whose data this one has set aside.
-pub(crate) fn origin(aside: &Volume) -> Option<&String> {
-    aside.spec.labels.get(SET_ASIDE_LABEL)
-}
 
 /// Returns the data that a user means by a name on a node: the volume with that name if it was set
 /// aside, or else all that was set aside from it.

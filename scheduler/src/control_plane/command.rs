@@ -12,9 +12,8 @@ use wharfie_model::alert::{BackupFailure, SentAlert};
 use wharfie_model::backup::{BackupStep, LocalSnapshot, Repository, SnapshotMark};
 use wharfie_model::cluster::{CertificateAuthority, Cluster, Secret};
 use wharfie_model::content::ContentSpec;
-use wharfie_model::data::Data;
 use wharfie_model::http_route::{AcmeAccount, HostCertificate, LocalAuthority};
-use wharfie_model::id::{ContainerId, NetworkId, NodeId};
+use wharfie_model::id::{ContainerId, NodeId};
 use wharfie_model::image::ImagePin;
 use wharfie_model::network::NetworkSpec;
 use wharfie_model::node::{
@@ -33,7 +32,8 @@ use super::Base;
 use super::sources::SourceCommand;
 use crate::operations::Event;
 use crate::reconcile::data::survey::Survey;
-use crate::reconcile::rebalance::RebalancePlan;
+pub use crate::reconcile::service_rows::Start;
+pub use crate::state::reply::Reply;
 pub use wharfie_model::dependency::Dependencies;
 
 /// A command. Service names are keys of the Compose file; an empty list means all services.
@@ -209,7 +209,7 @@ pub enum Command {
     },
     /// `volume discard`: abandons lost data.
     DiscardData {
-        /// As in [`Data::name`].
+        /// As in [`Data::name`](wharfie_model::data::Data::name).
         name: String,
         /// For a volume with a host device: the nodes that have it.
         survey: Option<Survey>,
@@ -618,16 +618,6 @@ pub enum Orphans {
     Remove,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(rename_all = "snake_case")]
-pub enum Start {
-    #[default]
-    Now,
-    /// `--no-start`: containers are created but not started.
-    Later,
-}
-
 /// Handling of volumes whose users are removed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -660,59 +650,4 @@ pub enum Dependents {
     #[default]
     Restart,
     Leave,
-}
-
-/// The result of a successful command, which is committed at this point.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Reply {
-    Deployed {
-        /// Services whose containers are created or replaced.
-        changed: Vec<String>,
-        /// Services of the stack that are not in the file and were kept.
-        orphans: Vec<String>,
-        /// Replaced networks, with the difference in their definition.
-        #[serde(default)]
-        replaced_networks: BTreeMap<String, String>,
-        /// Services whose old containers stop first although the user did not ask for it, with the reason.
-        #[serde(default)]
-        stop_first: BTreeMap<String, String>,
-    },
-    /// The stack returns to an earlier deployment.
-    RolledBack {
-        deployment: u64,
-        /// False if the services and networks already had these definitions, for example after an
-        /// automatic rollback.
-        has_changed: bool,
-    },
-    ContainerCreated {
-        id: ContainerId,
-        name: String,
-    },
-    NetworkCreated {
-        id: NetworkId,
-    },
-    NodeRemoved {
-        id: NodeId,
-        /// Data that was on the node: its containers wait for it.
-        #[serde(default)]
-        lost: Vec<Data>,
-    },
-    /// The run with this timestamp is starting, or is waiting for the previous run.
-    JobRequested {
-        due_at: Timestamp,
-    },
-    OperationStarted {
-        id: OperationId,
-    },
-    OperationsCanceled {
-        /// As noun phrases.
-        goals: Vec<String>,
-    },
-    /// The moves have been stored, and the leader executes them.
-    Rebalancing(RebalancePlan),
-    /// A leaving manager was demoted. It can leave by retrying the command after the group has
-    /// removed its vote.
-    NodeDemoted,
-    Done,
 }

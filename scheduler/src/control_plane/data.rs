@@ -17,7 +17,9 @@ use super::command::Reply;
 use super::error::CommandError;
 use crate::backups::take_back;
 use crate::reconcile::data::survey::Survey;
-use crate::reconcile::data::{self, abandoned, devices, host_paths, inventory, loss, records};
+use crate::reconcile::data::{
+    self, abandoned, devices, host_paths, inventory, loss, records, set_aside,
+};
 use crate::reconcile::{slot, volume_copies};
 use crate::state::{Change, Draft, State};
 
@@ -130,7 +132,7 @@ fn adopt_volume(draft: &mut Draft<'_>, name: &str, node: &NodeId) -> Result<(), 
     let aside = data_set_aside(state, name, node)?;
     let name = aside
         .as_deref()
-        .and_then(take_back::origin)
+        .and_then(set_aside::origin)
         .map_or(name, String::as_str);
     let Some(volume) = state.volumes.get(name).cloned() else {
         let volume = name.to_owned();
@@ -186,7 +188,7 @@ fn data_set_aside(
     node: &NodeId,
 ) -> Result<Option<Arc<Volume>>, CommandError> {
     let has_copy = state.volumes.get(name).is_some_and(|volume| {
-        take_back::origin(volume).is_none()
+        set_aside::origin(volume).is_none()
             && (volume.copies.is_in_use_on(node) || volume.copies.is_unused_on(node))
     });
     let mut found = take_back::find(state, name, node);

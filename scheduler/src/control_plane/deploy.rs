@@ -25,7 +25,7 @@ use wharfie_model::deployment::DeploymentCause;
 use wharfie_model::http_route::HttpRoute;
 use wharfie_model::id::NetworkId;
 use wharfie_model::pre_start;
-use wharfie_model::rollout::{Rollout, RolloutPhase};
+use wharfie_model::rollout::RolloutPhase;
 use wharfie_model::service::{AnonymousVolumes, Service, ServiceMode, ServiceSpec};
 use wharfie_model::slot::Hold;
 use wharfie_model::stack::{Stack, StackRecord};
@@ -37,14 +37,15 @@ use super::command::{
 };
 use super::history::HistoryEntry;
 use super::resource::{self, ContentKind};
-use super::{former_content, history, services, sources};
+use super::{canary_checks, former_content, history, services, sources};
 use crate::control_plane::error::CommandError;
 use crate::control_plane::host_binding::bind_ports;
 use crate::plan;
 use crate::reconcile::allocate::virtual_ip;
 use crate::reconcile::data::host_paths::bind_mounts;
 use crate::reconcile::data::{loss, survey};
-use crate::reconcile::{canary, place, rollout, slot};
+use crate::reconcile::service_rows::{create_slots, first_rollout, new_service, slots_to_create};
+use crate::reconcile::{place, rollout, slot};
 use crate::scope::sharing;
 use crate::state::{Change, Draft, State};
 
@@ -598,7 +599,7 @@ fn set_service(
     let mut spec = spec.clone();
     let Some(old) = draft.state().service_named(stack, &spec.name).cloned() else {
         images::pin(&mut spec, None, options);
-        new_service(draft, stack, &spec, options);
+        new_service(draft, stack, &spec, options.start);
         return Ok(ServiceChange::New);
     };
     if options.recreate == Recreate::Never && !keeps_definition(draft.state(), &old, options) {
@@ -687,11 +688,11 @@ fn set_service(
         service.restart = None;
     }
     if cause == DeploymentCause::Up && (replace || service.spec.mode != old.spec.mode) {
-        canary::check_scale(draft.state(), &service)?;
-        canary::check_protocols(draft.state(), &service)?;
+        canary_checks::check_scale(draft.state(), &service)?;
+        canary_checks::check_protocols(draft.state(), &service)?;
     }
     if replace && options.start == Start::Later {
-        canary::check_not_bypassed(draft.state(), &service)?;
+        canary_checks::check_not_bypassed(draft.state(), &service)?;
     }
     if options.anonymous_volumes == AnonymousVolumes::TakeOver {
         mode::keeps_anonymous_volumes(draft.state(), &old, &service)?;
@@ -812,7 +813,7 @@ pub(super) fn check_scale(state: &State, service: &Service) -> Result<(), Comman
     }
     match service.rollout.phase {
         RolloutPhase::Canary => check_canaries(state, service),
-        _ => canary::check_scale(state, service),
+        _ => canary_checks::check_scale(state, service),
     }
 }
 
@@ -920,71 +921,6 @@ fn drop_unused_addresses(state: &State, service: &mut Service) {
 fn is_removed(state: &State, service: &Service) -> bool {
     let mut tasks = state.service_tasks(&service.id);
     service.removal.is_some() && tasks.all(|task| task.desired == DesiredState::Remove)
-}
-
-fn first_rollout(draft: &Draft<'_>, service: &Service) -> Rollout {
-    let mut rollout = Rollout::first(draft.phase_start());
-    if service.is_job() {
-        rollout.complete_at_once(draft.phase_start());
-    }
-    rollout
-}
-
-fn new_service(draft: &mut Draft<'_>, stack: &str, spec: &ServiceSpec, options: &DeployOptions) {
-    let spec = Arc::new(spec.clone());
-    let mut service = Service {
-        id: draft.service_id(),
-        stack: Some(stack.to_owned()),
-        spec: spec.clone(),
-        version: 1,
-        versions: BTreeMap::from([(1, spec)]),
-        stop: StopRequest::default(),
-        removal: None,
-        rollout: Rollout::default(),
-        anonymous_volumes: AnonymousVolumes::TakeOver,
-        virtual_addresses: BTreeMap::new(),
-        virtual_addresses_ipv6: BTreeMap::new(),
-        spare_attachments: BTreeMap::new(),
-        restart: None,
-        rebalance: None,
-        job: None,
-        scaling_steps: Vec::new(),
-        created_at: draft.now,
-        updated_at: draft.now,
-        revision: 0,
-    };
-    service.rollout = first_rollout(draft, &service);
-    if let Some(job) = service.job_mut()
-        && options.start == Start::Later
-    {
-        job.stop();
-    }
-    let slots_to_create = slots_to_create(draft.state(), &service, false, options.start);
-    draft.push(Change::SetService(Arc::new(service.clone())));
-    create_slots(draft, &service, &slots_to_create, service.version);
-}
-
-/// Returns the slots that get a new container that is not started (`--no-start`).
-fn slots_to_create(state: &State, service: &Service, replace: bool, start: Start) -> BTreeSet<u32> {
-    // A scheduled run only gets its containers when it begins.
-    if start == Start::Now || service.is_scheduled() {
-        return BTreeSet::new();
-    }
-    let taken: BTreeSet<u32> = state
-        .service_tasks(&service.id)
-        .filter(|task| task.desired != DesiredState::Remove)
-        .map(|task| task.slot)
-        .collect();
-    slot::layout(state, service)
-        .into_keys()
-        .filter(|slot| replace || !taken.contains(slot))
-        .collect()
-}
-
-fn create_slots(draft: &mut Draft<'_>, service: &Service, slots: &BTreeSet<u32>, version: u64) {
-    for number in slots {
-        slot::create(draft, service, *number, version);
-    }
 }
 
 /// Returns whether the service needs a new version.

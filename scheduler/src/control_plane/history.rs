@@ -24,23 +24,13 @@ use crate::backups::before_update;
 use crate::reconcile::gate::{self, Gate, wave};
 use crate::reconcile::rollout::exited;
 use crate::reconcile::slot;
+pub use crate::state::history::deployments;
 use crate::state::{Change, Draft, State};
 
 /// Number of deployments kept for each stack.
 const KEPT: usize = 10;
 /// The number of restores that a deployment remembers.
 const MAX_RESTORES: usize = 20;
-
-/// Returns a stack's recorded deployments, oldest first.
-pub fn deployments<'a>(
-    state: &'a State,
-    stack: &'a str,
-) -> impl Iterator<Item = &'a Arc<Deployment>> {
-    state
-        .deployments
-        .values()
-        .filter(move |deployment| deployment.stack == stack)
-}
 
 /// Returns the outcome of a deployment so far.
 pub fn outcome(state: &State, deployment: &Deployment) -> DeploymentOutcome {

@@ -23,9 +23,9 @@ use super::deploy::{
 use super::history::HistoryEntry;
 use super::{container, history, replacement};
 use crate::control_plane::error::CommandError;
-use crate::control_plane::steps;
 use crate::reconcile::gate::wave;
-use crate::reconcile::{reap, rollout, slot};
+pub(super) use crate::reconcile::service_rows::{remove, update};
+use crate::reconcile::{pre_start_steps, reap, rollout, slot};
 use crate::state::{Change, Draft, State};
 
 /// Removes a stack or some of its services. A stack that does not exist is already down.
@@ -138,10 +138,6 @@ fn remove_contents(draft: &mut Draft<'_>, stack: &str) {
     for change in changes {
         draft.push(change);
     }
-}
-
-pub(super) fn remove(draft: &mut Draft<'_>, service: &Service, request: StopRequest) {
-    update(draft, service, |service| service.removal = Some(request));
 }
 
 pub(super) fn stop(
@@ -768,7 +764,7 @@ pub(super) fn roll_back(
         mode::keeps_anonymous_volumes(draft.state(), &service, &back)?;
         let back = Arc::new(back);
         draft.push(Change::SetService(back.clone()));
-        steps::roll_back(draft, &back);
+        pre_start_steps::roll_back(draft, &back);
         // A container that the update never replaced may have exited since.
         if !draft.state().has_stopped_slots(&back.id) {
             rerun_ended(draft, &back, RerunScope::ExceptOneShots);
@@ -936,18 +932,6 @@ pub(super) fn abort_rollout(
 
 fn tasks(state: &State, service: &Service) -> Vec<Arc<Task>> {
     state.service_tasks(&service.id).cloned().collect()
-}
-
-/// Applies `change` to a service's current row in the draft, and writes the row only if it changed.
-pub(super) fn update(draft: &mut Draft<'_>, service: &Service, change: impl FnOnce(&mut Service)) {
-    let Some(current) = draft.state().service(&service.id).cloned() else {
-        return;
-    };
-    let mut changed = (*current).clone();
-    change(&mut changed);
-    if changed != *current {
-        draft.push(Change::SetService(Arc::new(changed)));
-    }
 }
 
 /// Returns the containers that Docker Compose created for a project, each as a separate service,

@@ -13,7 +13,7 @@ use wharfie_model::volume::{Volume, VolumeCopy, VolumeSpec};
 use super::command::{CopyStep, Reply};
 use super::error::CommandError;
 use super::resource;
-use crate::backups::failover;
+use crate::reconcile::data::set_aside;
 use crate::reconcile::{data, disruption, volume_copies};
 use crate::state::{Change, Draft, State};
 
@@ -195,7 +195,7 @@ fn obstacle(state: &State, volume: &Volume, to: Option<&NodeId>) -> Option<&'sta
     if volume.spec.is_shared() {
         return Some("it is shared; copy or unpack the files on its storage");
     }
-    if failover::is_being_set_aside(state, &volume.spec.name, to) {
+    if set_aside::is_being_set_aside(state, &volume.spec.name, to) {
         return Some("the node is still setting its former data aside");
     }
     if volume.spec.plugin().is_some() {

@@ -8,9 +8,10 @@ use wharfie_model::service::{Service, ServiceMode, ServiceSpec, UpdateOrder};
 use wharfie_model::task::{Task, TaskState};
 
 use super::{Plan, loses_network};
-use crate::assignment::{assigned_rules, is_ingress_node};
+use crate::assignment::assigned_rules;
 use crate::reconcile::slot;
 use crate::state::State;
+use crate::state::ingress::is_ingress_node;
 
 /// `service` is the row after the command.
 pub(super) fn of(before: &State, commanded: &State, service: &Service) -> Vec<String> {

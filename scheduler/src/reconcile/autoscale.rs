@@ -10,7 +10,6 @@
 
 mod policy;
 mod reading;
-mod trend;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,9 +21,7 @@ use wharfie_model::task::{StopRequest, Task, TaskState};
 use wharfie_model::time::Timestamp;
 
 use self::policy::Decision;
-pub(crate) use self::reading::Reading;
 use self::reading::Replica;
-pub(crate) use self::trend::Trend;
 use super::{allocate, data, gate, place, services, slot};
 use crate::state::{Change, Draft, State};
 

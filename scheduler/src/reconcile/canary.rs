@@ -16,15 +16,13 @@ use std::time::Duration;
 
 use wharfie_model::canary::{CanaryAnalysis, Share, TrafficRules};
 use wharfie_model::deployment::Deployment;
-use wharfie_model::http_route::HttpRoute;
 use wharfie_model::rollout::RolloutPhase;
 use wharfie_model::service::Service;
-use wharfie_model::task::{DesiredState, Task};
 use wharfie_model::time::Timestamp;
 
 use self::verdict::Verdict;
 use super::slot;
-use crate::control_plane::{CommandError, history};
+use crate::state::history::deployments;
 use crate::state::{Change, Draft, State};
 
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(2);
@@ -52,53 +50,6 @@ pub(crate) fn promote_by_user(draft: &mut Draft<'_>, service: &Service) {
 pub(crate) fn step_due_at(state: &State, service: &Service) -> Option<Timestamp> {
     let since = service.analysis()?.step_started_at?.max(state.steady_since);
     Some(since.plus(service.open_canary()?.promote_after?))
-}
-
-/// Rejects a scale at which the canaries would be all there is, and so get every request.
-pub(crate) fn check_scale(state: &State, service: &Service) -> Result<(), CommandError> {
-    let Some(canary) = service
-        .split_traffic()
-        .and(service.spec.policy.canary.as_ref())
-    else {
-        return Ok(());
-    };
-    let mut tasks = state.service_tasks(&service.id);
-    let has_baseline = tasks.any(|it| it.version != service.version && slot::is_serving(it));
-    let containers = slot::layout(state, service).len();
-    if has_baseline && (1..=canary.replicas as usize).contains(&containers) {
-        return Err(CommandError::NoBaseline {
-            service: service.spec.name.clone(),
-            canaries: canary.replicas,
-        });
-    }
-    Ok(())
-}
-
-/// Rejects replacing all containers at once, as `create` does, while the file asks for canaries.
-pub(crate) fn check_not_bypassed(state: &State, service: &Service) -> Result<(), CommandError> {
-    let is_baseline =
-        |task: &Arc<Task>| task.desired != DesiredState::Remove && slot::has_run(task);
-    if service.open_canary().is_some() && state.service_tasks(&service.id).any(is_baseline) {
-        let service = service.spec.name.clone();
-        return Err(CommandError::CanaryBypassed { service });
-    }
-    Ok(())
-}
-
-/// Rejects an update whose canaries would get no requests: a route speaks only one protocol at a time.
-pub(crate) fn check_protocols(state: &State, service: &Service) -> Result<(), CommandError> {
-    let serving = (state.service_tasks(&service.id)).filter(|task| slot::is_serving(task));
-    let mut old = (serving.filter_map(|task| service.versions.get(&task.version)))
-        .flat_map(|spec| &spec.routes);
-    let is_changed = |old: &HttpRoute| {
-        (service.spec.routes.iter())
-            .any(|new| new.host == old.host && new.path == old.path && new.protocol != old.protocol)
-    };
-    if service.split_traffic().is_some() && old.any(is_changed) {
-        let service = service.spec.name.clone();
-        return Err(CommandError::CanaryProtocol { service });
-    }
-    Ok(())
 }
 
 fn step(draft: &mut Draft<'_>, service: &Service) -> Option<Timestamp> {
@@ -205,7 +156,7 @@ fn end_step(draft: &mut Draft<'_>, service: &mut Service, how: &str) {
     let (name, share) = (&service.spec.name, analysis.share);
     let figures = verdict::figures(&analysis);
     let stack = service.stack.as_deref().unwrap_or_default();
-    let deployments = history::deployments(draft.state(), stack);
+    let deployments = deployments(draft.state(), stack);
     if let Some(deployment) = deployments.filter(|it| it.changed.contains(name)).last() {
         let mut deployment = Deployment::clone(deployment);
         let note = format!("{name} was promoted {how} at {share} of the requests ({figures})");

@@ -14,8 +14,9 @@ use wharfie_model::id::ServiceId;
 use wharfie_model::service::Service;
 use wharfie_model::task::{DesiredState, Task};
 
-use crate::assignment::{joined_containers, spec_of};
+use crate::reconcile::joined::joined_containers;
 use crate::state::State;
+use crate::state::specs::spec_of;
 
 type SlotKey = (ServiceId, u32);
 

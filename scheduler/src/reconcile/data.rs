@@ -24,6 +24,7 @@ pub(crate) mod inventory;
 pub mod loss;
 pub mod outside_snapshots;
 pub(crate) mod records;
+pub(crate) mod set_aside;
 pub mod shared;
 pub(crate) mod sharing;
 pub mod standalone;
@@ -43,7 +44,9 @@ use wharfie_model::task::{DesiredState, Task};
 use wharfie_model::volume::is_generated_name;
 
 use super::{own_volumes, place, slot};
-use crate::assignment::{filled_for_slot, joined_containers, joined_from, spec_of};
+use crate::reconcile::joined::{joined_containers, joined_from};
+use crate::reconcile::placeholders::filled_for_slot;
+use crate::state::specs::spec_of;
 use crate::state::{Draft, State, is_on_node};
 
 /// How to free a node of anonymous volumes, for the commands that they make fail.

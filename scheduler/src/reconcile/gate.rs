@@ -30,7 +30,7 @@ use wharfie_model::task::{DesiredState, Health, HealthStatus, Task, TaskState, W
 use self::rerun::Rerun;
 use super::data::{self, Access};
 use super::{restart, rollout, slot};
-use crate::assignment::spec_of;
+use crate::state::specs::spec_of;
 use crate::state::{Draft, State, is_on_node};
 
 /// Maximum length of a dependency chain that is searched for a failure.

@@ -11,7 +11,7 @@ use wharfie_model::node::{Node, NodeState};
 use wharfie_model::node_health::{Handover, HostProblems, NodeCondition};
 use wharfie_model::task_report::HealthReport;
 
-use crate::assignment::is_ingress_node;
+use crate::state::ingress::is_ingress_node;
 use crate::state::{Change, Draft, State};
 
 /// Clock skew threshold: far more than a report's transit time, and less than the resolution of a

@@ -16,7 +16,8 @@ use wharfie_model::service::{Service, ServiceMode, ServiceSpec};
 use wharfie_model::task::Task;
 use wharfie_model::volume::{Volume, VolumeSpec};
 
-use crate::assignment::{container_data, filled_container, spec_of};
+use crate::reconcile::placeholders::{container_data, filled_container};
+use crate::state::specs::spec_of;
 use crate::state::{Change, Draft, State};
 
 /// Returns the definition with the names of the task's own volumes filled in.

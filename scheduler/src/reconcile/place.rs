@@ -41,8 +41,8 @@ pub use self::unschedulable::{IneligibleReason, Unschedulable};
 use super::colocation::Ties;
 use super::data::{self, Requirement};
 use super::{fencing, nodes, own_volumes, restart, slot, volume_copies};
-use crate::assignment::spec_of;
 use crate::state::resource_usage::{Claim, holds_resources};
+use crate::state::specs::spec_of;
 use crate::state::{Draft, State};
 
 pub(super) fn pass(draft: &mut Draft<'_>, open: Vec<Arc<Task>>) {

@@ -16,7 +16,7 @@ use wharfie_model::volume::Volume;
 use super::allocate::lease;
 use super::data::host_paths;
 use super::{network_users, own_volumes, restart, slot, stop};
-use crate::control_plane::history;
+use crate::state::history::deployments;
 use crate::state::{Change, Draft, State};
 
 pub(super) fn pass(draft: &mut Draft<'_>) {
@@ -112,7 +112,7 @@ fn stacks(draft: &mut Draft<'_>) {
         for config in state.configs.values().filter(|row| of_stack(&row.stack)) {
             changes.push(Change::RemoveConfig(config.spec.name.clone()));
         }
-        for deployment in history::deployments(state, &stack.name) {
+        for deployment in deployments(state, &stack.name) {
             let key = Deployment::key(&stack.name, deployment.number);
             changes.push(Change::RemoveDeployment(key));
         }

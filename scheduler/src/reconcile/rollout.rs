@@ -39,8 +39,7 @@ use self::slots::{RolloutMode, Slot, SlotState};
 pub(crate) use self::slots::{deadline, failure, may_take_over, proven_at};
 use super::gate::{self, Gate};
 use super::place::{self, AvoidedNodes, Displaced, IneligibleReason};
-use super::{data, disruption, nodes, owners, slot};
-use crate::control_plane::steps;
+use super::{data, disruption, nodes, owners, pre_start_steps, slot};
 use crate::state::{Change, Draft, State, is_on_node};
 
 /// Advances every service with an update in progress. Returns the time of the next step, if a step
@@ -120,7 +119,7 @@ fn conclude(
     }
     if goes_back && let Some(back) = draft.state().service(&service.id).cloned() {
         exited::hold(draft, &back);
-        steps::roll_back(draft, &back);
+        pre_start_steps::roll_back(draft, &back);
     }
 }
 

@@ -29,12 +29,11 @@ use wharfie_model::time::Timestamp;
 use wharfie_model::volume::{Volume, VolumeCopy};
 
 use super::colocation::Ties;
-use super::data::{self, sharing};
+use super::data::{self, set_aside, sharing};
 use super::{own_volumes, place, slot};
-use crate::assignment::joined_containers;
-use crate::assignment::spec_of;
-use crate::backups::before_update;
-use crate::state::{Change, Draft, State};
+use crate::reconcile::joined::joined_containers;
+use crate::state::specs::spec_of;
+use crate::state::{Change, Draft, State, history};
 
 /// Lease duration of a copy. The manager that makes the copy renews it several times in this
 /// period.
@@ -369,7 +368,7 @@ pub(crate) fn finish(draft: &mut Draft<'_>, volume: &Volume, snapshot: Option<St
     let (state, name) = (draft.state(), volume.spec.name.clone());
     let following = destination(state, &name).map(|to| followers(state, &name, to));
     let mut volume = volume.clone();
-    if crate::backups::discarded::is_total_loss(state, &volume) {
+    if set_aside::is_total_loss(state, &volume) {
         volume.replaced_loss_at = Some(draft.now);
     }
     let target = volume.copy.take().and_then(|copy| copy.to);
@@ -384,7 +383,7 @@ pub(crate) fn finish(draft: &mut Draft<'_>, volume: &Volume, snapshot: Option<St
     let Some(node) = target.filter(|node| volume.node() != Some(node)) else {
         return draft.push(Change::SetVolume(Arc::new(volume)));
     };
-    before_update::forget_all(draft, &name);
+    history::forget_snapshots(draft, &name);
     volume.copies.move_to(&node, draft.now);
     // Moving a container records its addresses in the volume, so the volume is stored first.
     draft.push(Change::SetVolume(Arc::new(volume)));

@@ -30,7 +30,7 @@ use wharfie_model::unclean_stop::UncleanStop;
 use wharfie_model::volume::Volume;
 
 use super::RequestId;
-use crate::control_plane::command::Reply;
+use crate::state::reply::Reply;
 
 /// One log entry. It is applied atomically, or not at all if it was decided against another state.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -3,6 +3,8 @@
 //! A new leader and `plan` start without any. A missing sample therefore means "unknown", never
 //! "idle": nodes report an idle service, too.
 
+pub mod trend;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -11,13 +13,16 @@ use wharfie_model::load::{LoadReport, ServiceLoad};
 use wharfie_model::service::Service;
 use wharfie_model::time::Timestamp;
 
+use self::trend::{Reading, Trend};
 use super::State;
-use crate::assignment::is_ingress_node;
-use crate::reconcile::autoscale::{Reading, Trend};
+use crate::state::ingress::is_ingress_node;
 
 const MAX_AGE: Duration = Duration::from_secs(10 * 60);
 /// For each service and node, so that no node can displace the samples of another one.
 const MAX_SAMPLES: usize = 600;
+
+/// Sums up the recent samples of a service, if it is autoscaled.
+pub type Measure = fn(&State, &LoadHistory, &Service, Timestamp) -> Option<Reading>;
 
 #[derive(Clone, Debug, Default)]
 pub struct LoadHistory {
@@ -69,6 +74,7 @@ impl LoadHistory {
         node: &NodeId,
         report: LoadReport,
         now: Timestamp,
+        measure: Measure,
     ) -> bool {
         let last = self.last_reports.get(node);
         let is_repeated =
@@ -97,14 +103,14 @@ impl LoadHistory {
                 load,
             });
             is_recorded = true;
-            self.extend_trend(state, service, now);
+            self.extend_trend(state, service, now, measure);
         }
         is_recorded
     }
 
-    fn extend_trend(&mut self, state: &State, service: &Service, now: Timestamp) {
+    fn extend_trend(&mut self, state: &State, service: &Service, now: Timestamp, measure: Measure) {
         if let Some((settings, _)) = service.spec.autoscaled()
-            && let Some(reading) = Reading::of(state, self, service, now)
+            && let Some(reading) = measure(state, self, service, now)
         {
             let trend = self.trends.entry(service.id.clone()).or_default();
             trend.add(service.revision, reading, settings.scale_down_after(), now);

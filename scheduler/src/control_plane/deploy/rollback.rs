@@ -12,9 +12,9 @@ use wharfie_model::schedule::JobState;
 use wharfie_model::service::Service;
 use wharfie_model::task::{DesiredState, Task, TaskState, WaitsFor};
 
-use super::create_slots;
 use crate::control_plane::{history, services};
 use crate::reconcile::rollout::exited;
+use crate::reconcile::service_rows::create_slots;
 use crate::reconcile::{restart, slot};
 use crate::state::{Draft, State};
 

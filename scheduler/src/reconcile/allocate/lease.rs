@@ -18,8 +18,8 @@ use wharfie_model::service::{Service, ServiceMode};
 use wharfie_model::task::Task;
 
 use super::{requested_attachments, subnet};
-use crate::assignment::spec_of;
 use crate::reconcile::{network_users, own_volumes, slot};
+use crate::state::specs::spec_of;
 use crate::state::{Change, Draft, State, is_generated_container_name};
 
 /// Only this many replicas get leases in a network or a volume that they share: each lease rewrites its row.

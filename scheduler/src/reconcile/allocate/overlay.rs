@@ -9,7 +9,7 @@ use wharfie_model::network::Network;
 use wharfie_model::sha256::Sha256;
 
 use super::Pool;
-use crate::assignment::{ingress_networks, is_published, spans_nodes};
+use crate::state::ingress::{ingress_networks, is_published, spans_nodes};
 use crate::state::{Change, Draft, State};
 
 /// Smaller numbers are left to the user: VLANs end at 4096.

@@ -15,8 +15,9 @@ use wharfie_model::autoscale::{Autoscale, ScalingCause, ScalingStep};
 use wharfie_model::time::Timestamp;
 use wharfie_syntax::human;
 
-use super::reading::{AVERAGED, Usage};
-use super::trend::Trend;
+use super::reading::AVERAGED;
+use crate::state::load::trend::Trend;
+use crate::state::load::trend::Usage;
 
 const SCALE_UP_ABOVE: f64 = 1.1;
 const SCALE_DOWN_BELOW: f64 = 0.9;

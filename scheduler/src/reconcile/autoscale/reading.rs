@@ -14,39 +14,17 @@ use wharfie_model::service::Service;
 use wharfie_model::task::Task;
 use wharfie_model::time::Timestamp;
 
-use crate::assignment::is_ingress_node;
 use crate::reconcile::{restart, slot};
 use crate::state::State;
+use crate::state::ingress::is_ingress_node;
+use crate::state::load::trend::{MAX_SILENCE, Reading, Usage};
 use crate::state::load::{LoadHistory, LoadSample};
 
 /// The time over which the load is averaged.
 pub(super) const AVERAGED: Duration = Duration::from_secs(5);
-/// Nodes report at least once a second.
-pub(super) const MAX_SILENCE: Duration = Duration::from_secs(3);
+
 /// The CPU usage of a younger container is mostly its own start.
 const WARM_UP: Duration = Duration::from_secs(10);
-
-/// The load of a service at one time.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(crate) struct Reading {
-    /// The number of replicas with which the load would be exactly at its target.
-    pub(super) demand: f64,
-    /// The figure that is highest in relation to its target.
-    pub(super) usage: Usage,
-    /// How long no request has been in flight.
-    pub(super) idle_for: Duration,
-    pub(super) is_complete: bool,
-}
-
-/// The average of the serving replicas.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(super) enum Usage {
-    /// The service has no target.
-    #[default]
-    None,
-    CpuPercent(f64),
-    Requests(f64),
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Replica {
@@ -62,7 +40,7 @@ type Samples<'a> = BTreeMap<&'a NodeId, Vec<&'a LoadSample>>;
 
 impl Reading {
     /// Returns `None` unless the service is autoscaled.
-    pub(crate) fn of(
+    pub fn of(
         state: &State,
         history: &LoadHistory,
         service: &Service,

@@ -27,7 +27,8 @@ use wharfie_model::task::Task;
 
 use super::standalone::NO_STACK;
 use super::{Access, Requirement, abandoned, mounted, requirements};
-use crate::assignment::{filled_container, spec_of};
+use crate::reconcile::placeholders::filled_container;
+use crate::state::specs::spec_of;
 use crate::state::{Change, Draft, State};
 
 /// What to do about a worker that refuses the restored manager, because that manager was demoted or

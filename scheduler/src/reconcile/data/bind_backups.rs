@@ -12,7 +12,7 @@ use wharfie_model::task::{DesiredState, Task};
 use wharfie_model::volume::{Volume, VolumeSpec};
 
 use super::host_paths;
-use crate::assignment::spec_of;
+use crate::state::specs::spec_of;
 use crate::state::{Change, Draft, State};
 
 const INFIX: &str = ".bind-";

@@ -22,8 +22,9 @@ use wharfie_model::task::{DesiredState, Task};
 
 use super::records;
 use super::standalone::{NO_STACK, is_of_project};
-use crate::assignment::{filled_container, filled_for_slot, spec_of};
+use crate::reconcile::placeholders::{filled_container, filled_for_slot};
 use crate::reconcile::slot;
+use crate::state::specs::spec_of;
 use crate::state::{Draft, State, is_on_node};
 
 /// System directory trees. Every host has its own, and they describe the host rather than hold

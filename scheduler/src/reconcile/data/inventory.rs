@@ -25,8 +25,7 @@ use wharfie_model::task::{Task, TaskState};
 use wharfie_model::task_report::FormerPath;
 use wharfie_model::volume::{Volume, VolumeSpec};
 
-use super::{host_paths, loss, records};
-use crate::backups::failover;
+use super::{host_paths, loss, records, set_aside};
 use crate::reconcile::{slot, volume_copies};
 use crate::state::{Change, Draft, State};
 
@@ -164,7 +163,7 @@ fn observe_other(
     is_ahead: bool,
 ) {
     let is_present =
-        is_present && !failover::is_being_set_aside(draft.state(), &volume.spec.name, node);
+        is_present && !set_aside::is_being_set_aside(draft.state(), &volume.spec.name, node);
     let is_new = is_present && volume.copies.on(node).is_none();
     if is_new && is_ahead && !loss::is_per_node(draft.state(), &volume.spec.name) {
         return adopt(draft, volume, node);

@@ -18,10 +18,11 @@ use wharfie_model::service::Service;
 use wharfie_model::task::{DesiredState, Task, TaskState, TaskStatus};
 use wharfie_model::volume::Volume;
 
-use super::{held_by, host_paths, keeps_anonymous_volumes, records, requirements, standalone};
-use crate::assignment::spec_of;
-use crate::backups::take_back;
+use super::{
+    held_by, host_paths, keeps_anonymous_volumes, records, requirements, set_aside, standalone,
+};
 use crate::reconcile::{own_volumes, slot};
+use crate::state::specs::spec_of;
 use crate::state::{Change, Draft, State, is_on_node};
 
 /// Returns the data that only this node has.
@@ -66,7 +67,7 @@ pub(crate) fn lose_node(draft: &mut Draft<'_>, node: &Node, survives: impl Fn(&D
 /// Marks a volume as lost on a node. A global service continues with its data on the other nodes.
 pub(crate) fn lose_volume(draft: &mut Draft<'_>, volume: &Volume, node: &Node) {
     let was_never_set_aside =
-        volume.spec.set_aside_from.is_some() && take_back::origin(volume).is_some();
+        volume.spec.set_aside_from.is_some() && set_aside::origin(volume).is_some();
     if was_never_set_aside || volume.spec.is_for_bind {
         return draft.push(Change::RemoveVolume(volume.spec.name.clone()));
     }

@@ -15,8 +15,9 @@ use wharfie_model::task::{DesiredState, Task, TaskState};
 
 use super::standalone::NO_STACK;
 use super::{host_paths, records, sharing, volume_sources};
-use crate::assignment::{container_data, spec_of};
+use crate::reconcile::placeholders::container_data;
 use crate::reconcile::{gate, own_volumes, slot, volume_copies};
+use crate::state::specs::spec_of;
 use crate::state::{Draft, State};
 
 /// Detaches shared volumes from their nodes. An earlier definition has bound them.

@@ -29,8 +29,8 @@ use super::host_paths::{
     recorded, users,
 };
 use super::{devices, records};
-use crate::assignment::spec_of;
 use crate::reconcile::place;
+use crate::state::specs::spec_of;
 use crate::state::{Draft, State};
 
 /// What a node has at each path that exists there.

@@ -12,7 +12,7 @@ use wharfie_model::join::{Join, Namespace};
 use wharfie_model::service::{Service, ServiceSpec};
 use wharfie_model::task::Task;
 
-use crate::assignment::joined_containers;
+use crate::reconcile::joined::joined_containers;
 use crate::reconcile::place::unschedulable::Unschedulable;
 use crate::state::State;
 

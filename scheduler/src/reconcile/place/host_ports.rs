@@ -8,8 +8,8 @@ use wharfie_model::id::NodeId;
 use wharfie_model::service::ServiceSpec;
 use wharfie_model::task::Task;
 
-use crate::assignment::spec_of;
 use crate::state::State;
+use crate::state::specs::spec_of;
 
 /// Returns the node of the container that a task updates, if both publish the same port there.
 /// Returns `None` if the update changes the placement, because the user may want them to move.

@@ -8,8 +8,7 @@ use wharfie_model::service::Service;
 
 use super::cycles::break_cycles;
 use super::store;
-use crate::control_plane::steps;
-use crate::reconcile::{owners, slot};
+use crate::reconcile::{owners, pre_start_steps, slot};
 use crate::state::Draft;
 
 /// `owner` is the service's row just before its update failed.
@@ -42,7 +41,7 @@ pub(super) fn roll_back(draft: &mut Draft<'_>, owner: &Service) {
     for mut back in reverted {
         // The new version has never served, so it is no target for a later rollback.
         back.rollout.previous = None;
-        steps::roll_back(draft, &back);
+        pre_start_steps::roll_back(draft, &back);
         store(draft, back);
     }
 }

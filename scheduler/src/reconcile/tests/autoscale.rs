@@ -25,6 +25,7 @@ use crate::plan;
 use crate::reconcile::{autoscale, reconcile, slot};
 use crate::state::draft::IdGenerator;
 use crate::state::load::LoadHistory;
+use crate::state::load::trend::Reading;
 use crate::state::{Change, Draft};
 
 const WINDOW: u64 = 20;
@@ -185,7 +186,13 @@ impl Site {
             services: [(self.web().id.clone(), load)].into(),
             ..LoadReport::default()
         };
-        Arc::make_mut(&mut self.history).record(&self.fleet.state, node, report, self.fleet.now);
+        Arc::make_mut(&mut self.history).record(
+            &self.fleet.state,
+            node,
+            report,
+            self.fleet.now,
+            Reading::of,
+        );
     }
 }
 

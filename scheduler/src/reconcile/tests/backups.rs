@@ -24,6 +24,7 @@ use crate::control_plane::CommandError;
 use crate::control_plane::command::{Command, DeployOptions, Force, Volumes};
 use crate::control_plane::tests::world::stack;
 use crate::plan::shared_storage;
+use crate::reconcile::data::set_aside;
 use crate::reconcile::volume_copies;
 use crate::state::draft::IdGenerator;
 use crate::state::{Change, Draft};
@@ -263,10 +264,7 @@ fn a_restore_is_reported_until_the_former_data_is_removed() {
         warnings.concat().contains(&format!("volume rm {aside}")),
         "{warnings:?}"
     );
-    assert!(!backups::discarded::is_total_loss(
-        &fleet.state,
-        volume(&fleet)
-    ));
+    assert!(!set_aside::is_total_loss(&fleet.state, volume(&fleet)));
     fleet.change(|_| vec![Change::RemoveVolume(aside)]);
     assert!(urgent(&fleet).is_empty());
 

@@ -21,6 +21,7 @@ use crate::control_plane::command::{
 use crate::control_plane::tests::world::{World, node, stack};
 use crate::control_plane::{CommandError, Input, history};
 use crate::reconcile::slot;
+use crate::state::load::trend::Reading;
 use crate::status;
 
 const STEPS: &str = "x3 port 8080 canary 1 traffic 10%,50% promoted-after 60";
@@ -58,7 +59,13 @@ impl Fleet {
         self.now = self.now.plus(Duration::from_millis(250));
         let mut report = load(&assignment(self), requests, errors);
         report.sequence = self.now.as_nanos();
-        Arc::make_mut(&mut self.load).record(&self.state, &NodeId::new("n1"), report, self.now);
+        Arc::make_mut(&mut self.load).record(
+            &self.state,
+            &NodeId::new("n1"),
+            report,
+            self.now,
+            Reading::of,
+        );
     }
 }
 
@@ -217,7 +224,13 @@ fn errors_while_only_the_canary_serves_are_not_held_against_it() {
     fleet.now = fleet.now.plus(Duration::from_millis(250));
     report.sequence = fleet.now.as_nanos();
     let history = Arc::make_mut(&mut fleet.load);
-    assert!(history.record(&fleet.state, &NodeId::new("n1"), report, fleet.now));
+    assert!(history.record(
+        &fleet.state,
+        &NodeId::new("n1"),
+        report,
+        fleet.now,
+        Reading::of
+    ));
     fleet.settle();
     assert_eq!(fleet.rollout("web").phase, RolloutPhase::Canary);
 }

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use proptest::prelude::*;
 
 use super::*;
-use crate::reconcile::autoscale::Reading;
+use crate::state::load::trend::Reading;
 
 const HOUR: u64 = 3600;
 /// The seconds until a new replica takes requests.

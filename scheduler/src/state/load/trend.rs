@@ -5,15 +5,13 @@ use std::time::Duration;
 
 use wharfie_model::time::Timestamp;
 
-use super::reading::{MAX_SILENCE, Reading};
-
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Trend {
     /// The revision of the service that the readings belong to.
     revision: u64,
     started_at: Timestamp,
-    pub(super) last_at: Timestamp,
-    pub(super) last: Reading,
+    pub(crate) last_at: Timestamp,
+    pub(crate) last: Reading,
     /// The start of the current series of complete readings.
     complete_since: Option<Timestamp>,
     /// The readings of the window that no later one has reached, so the highest comes first.
@@ -58,17 +56,42 @@ impl Trend {
 
     /// Returns whether the readings are about this revision, and reach up to now. They do not after
     /// a silence, or a jump of the clock.
-    pub(super) fn is_current(&self, revision: u64, now: Timestamp) -> bool {
+    pub(crate) fn is_current(&self, revision: u64, now: Timestamp) -> bool {
         self.revision == revision && self.last_at <= now && now.since(self.last_at) <= MAX_SILENCE
     }
 
-    pub(super) fn age(&self) -> Duration {
+    pub(crate) fn age(&self) -> Duration {
         self.last_at.since(self.started_at)
     }
 
     /// Returns the highest reading of the window, if nothing was missing during all of it.
-    pub(super) fn peak(&self, window: Duration) -> Option<&Reading> {
+    pub(crate) fn peak(&self, window: Duration) -> Option<&Reading> {
         let (_, peak) = self.peaks.front()?;
         (self.last_at.since(self.complete_since?) >= window).then_some(peak)
     }
+}
+
+/// Nodes report at least once a second.
+pub(crate) const MAX_SILENCE: Duration = Duration::from_secs(3);
+
+/// The load of a service at one time.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Reading {
+    /// The number of replicas with which the load would be exactly at its target.
+    pub(crate) demand: f64,
+    /// The figure that is highest in relation to its target.
+    pub(crate) usage: Usage,
+    /// How long no request has been in flight.
+    pub(crate) idle_for: Duration,
+    pub(crate) is_complete: bool,
+}
+
+/// The average of the serving replicas.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(crate) enum Usage {
+    /// The service has no target.
+    #[default]
+    None,
+    CpuPercent(f64),
+    Requests(f64),
 }
