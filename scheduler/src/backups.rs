@@ -2,6 +2,7 @@
 
 pub mod before_update;
 pub(crate) mod discarded;
+pub(crate) mod displaced;
 pub mod failover;
 pub mod new_host;
 pub mod retention;

@@ -89,7 +89,6 @@ pub use command::{Command, DeployOptions, Reply};
 pub use deploy::base::Base;
 pub use deploy::check_limits;
 pub(crate) use deploy::stop_first;
-pub(crate) use deploy::storage::sets_backup;
 pub use error::{CommandError, NodeBusyReason};
 pub use operation::refusal as operation_refusal;
 pub use quorum::{RaftProgress, RaftStatus};

@@ -11,6 +11,7 @@ mod credentials;
 mod data_warnings;
 pub mod difference;
 mod failures;
+mod fingerprint;
 mod followers;
 mod outlook;
 mod rollback_warnings;
@@ -23,19 +24,19 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use wharfie_model::container::NetworkMode;
-use wharfie_model::content::FORMER_MARK;
 use wharfie_model::fencing::Fence;
 use wharfie_model::id::{ContainerId, NodeId};
 use wharfie_model::node::{Node, NodeDescription, NodeStatus, Role};
 use wharfie_model::quantity::plural;
 use wharfie_model::service::{Service, ServiceSpec, UpdateOrder};
-use wharfie_model::sha256::Sha256;
 use wharfie_model::stack::Stack;
 use wharfie_model::task::{DesiredState, Task, TaskState, WaitsFor};
 use wharfie_model::time::Timestamp;
 
 use self::data_warnings::Direction;
 use self::difference::{Difference, differences};
+pub use self::fingerprint::base;
+use self::fingerprint::resources;
 use crate::assignment::spec_of;
 use crate::backups::{self, before_update, failover};
 use crate::control_plane::command::{Command, DeployOptions, Orphans, Reply};
@@ -665,28 +666,6 @@ fn subtract_stranded(
     plan.containers_after = slots(&containers).len();
 }
 
-/// Returns the digest of what a deployment to this stack starts from: its definitions, and which services are stopped.
-pub fn base(state: &State, stack: &str) -> String {
-    let mut digest = Sha256::new();
-    for service in state.stack_services(stack) {
-        // After `--force-recreate`, two versions differ even if the definition is the same.
-        let spec = service.spec.before_autoscaling();
-        let is_stopped = service.job.as_ref().is_some_and(|job| job.is_stopped)
-            || !service.is_scheduled() && state.has_stopped_slots(&service.id);
-        let row = (spec, service.version, service.removal.is_some(), is_stopped);
-        digest.update(serde_json::to_vec(&row).unwrap_or_default());
-    }
-    for (name, row) in resources(state, stack) {
-        digest.update(format!("{name:?} {row}"));
-    }
-    let bytes = digest.finalize();
-    bytes
-        .iter()
-        .take(16)
-        .map(|byte| format!("{byte:02x}"))
-        .collect()
-}
-
 fn compare(before: &State, after: &State, stack: &str) -> Plan {
     let known = before.stack_services(stack).map(|old| {
         let new = after.service_named(stack, &old.spec.name);
@@ -947,35 +926,6 @@ fn replacement(
         reason,
         sidecars: Vec::new(),
     }
-}
-
-/// Returns the definitions of a stack's networks, volumes, secrets and configs, by kind and name.
-fn resources(state: &State, stack: &str) -> BTreeMap<(&'static str, String), String> {
-    let is_own = |owner: &Option<String>| owner.as_deref() == Some(stack);
-    let networks = state
-        .networks
-        .values()
-        .filter(|row| is_own(&row.stack) && !row.removing)
-        .map(|row| {
-            (
-                ("network", row.spec.name.clone()),
-                format!("{:?}", row.spec),
-            )
-        });
-    let volumes = state
-        .volumes
-        .values()
-        .filter(|row| is_own(&row.stack) && !row.removing)
-        .map(|row| (("volume", row.spec.name.clone()), format!("{:?}", row.spec)));
-    let contents = [("secret", &state.secrets), ("config", &state.configs)]
-        .into_iter()
-        .flat_map(|(kind, rows)| rows.values().map(move |row| (kind, row)))
-        .filter(|(_, row)| is_own(&row.stack) && !row.spec.name.contains(FORMER_MARK))
-        .map(|(kind, row)| {
-            let digest = Sha256::digest(row.spec.content.as_deref().unwrap_or_default());
-            ((kind, row.spec.name.clone()), format!("{digest:?}"))
-        });
-    networks.chain(volumes).chain(contents).collect()
 }
 
 fn compare_resources(before: &State, after: &State, stack: &str) -> Vec<ResourcePlan> {

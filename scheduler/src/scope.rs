@@ -17,7 +17,7 @@
 
 mod container;
 mod mounts;
-mod resources;
+pub(crate) mod resources;
 mod review;
 mod routes;
 mod service;

@@ -1,4 +1,4 @@
-//! Checks that the files of a crate do not import each other in cycles.
+//! Checks that the files of a crate do not import each other in cycles, or in the scheduler only in small ones.
 //!
 //! A file depends on the file that defines an item, so a re-export does not hide a cycle. A module
 //! may use the items that its ancestors define. Method calls are not imports, and are not followed.
@@ -12,8 +12,11 @@ use petgraph::graph::DiGraph;
 use crate::imports::{Imports, Segments};
 use crate::{is_test, name, sources};
 
-/// The control plane's state, reconcilers and assignments are defined in terms of each other.
-const EXEMPT: &str = "scheduler";
+/// The crates whose rules refer to each other, such as those of restarts, start order and placement.
+const WITH_CYCLES: [&str; 2] = ["scheduler", "scheduler/crates/reconciler"];
+
+/// The most files in one cycle of those crates. No other crate has any cycle.
+const MAX_FILES: usize = 15;
 
 /// Limit on the imports that are followed for one path, because `use anyhow::anyhow` refers to its
 /// own name.
@@ -75,8 +78,8 @@ impl Crate {
         items
     }
 
-    /// Returns one line for each import that is part of a cycle.
-    fn cyclic_imports(&self) -> Vec<String> {
+    /// Returns one line for each import that is part of a cycle of more than `max_files` files.
+    fn cyclic_imports(&self, max_files: usize) -> Vec<String> {
         let mut graph = DiGraph::new();
         let nodes: BTreeMap<_, _> = (self.modules.iter())
             .map(|(path, module)| (path, graph.add_node(&module.file)))
@@ -86,10 +89,15 @@ impl Crate {
                 graph.add_edge(*node, nodes[&other], Vec::from_iter(items).join(", "));
             }
         }
-        let components = tarjan_scc(&graph);
-        let component_of = |node| components.iter().position(|nodes| nodes.contains(&node));
+        let mut cycles = tarjan_scc(&graph);
+        cycles.retain(|nodes| nodes.len() > max_files);
+        let share_cycle = |from, to| {
+            cycles
+                .iter()
+                .any(|nodes| nodes.contains(&from) && nodes.contains(&to))
+        };
         (graph.raw_edges().iter())
-            .filter(|edge| component_of(edge.source()) == component_of(edge.target()))
+            .filter(|edge| share_cycle(edge.source(), edge.target()))
             .map(|edge| {
                 let (from, to) = (graph[edge.source()], graph[edge.target()]);
                 format!("{from} imports {} from {to}", edge.weight)
@@ -103,7 +111,6 @@ fn files_of_a_crate_do_not_import_each_other_in_cycles() {
     let mut crates = BTreeMap::<String, Crate>::new();
     for path in ["scheduler", "agent", "cli"].into_iter().flat_map(sources) {
         if let Some((folder, file)) = name(&path).split_once("/src/")
-            && folder != EXEMPT
             && !is_test(&path)
         {
             let source = fs::read_to_string(&path).unwrap();
@@ -114,7 +121,12 @@ fn files_of_a_crate_do_not_import_each_other_in_cycles() {
     assert!(crates.contains_key("scheduler/crates/model"));
     let mut report = String::new();
     for (folder, files) in &crates {
-        for import in files.cyclic_imports() {
+        let max_files = if WITH_CYCLES.contains(&folder.as_str()) {
+            MAX_FILES
+        } else {
+            1
+        };
+        for import in files.cyclic_imports(max_files) {
             report += &format!("{folder}: {import}\n");
         }
     }
@@ -130,7 +142,18 @@ fn check(files: &[(&str, &str)], expected: &[&str]) {
     for (file, source) in files {
         all.add(file, source);
     }
-    assert_eq!(all.cyclic_imports(), expected);
+    assert_eq!(all.cyclic_imports(1), expected);
+}
+
+#[test]
+fn a_cycle_within_the_limit_is_not_reported() {
+    let mut all = Crate::default();
+    all.add("lib.rs", "");
+    all.add("a.rs", "use crate::b::B;");
+    all.add("b.rs", "use crate::c::C;");
+    all.add("c.rs", "use crate::a::A;");
+    assert_eq!(all.cyclic_imports(2).len(), 3);
+    assert_eq!(all.cyclic_imports(3).len(), 0);
 }
 
 #[test]

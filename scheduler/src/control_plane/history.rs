@@ -20,7 +20,7 @@ use wharfie_model::time::Timestamp;
 use super::command::{Dependencies, DeployOptions, Orphans, Reply};
 use super::error::CommandError;
 use super::{deploy, former_content, services};
-use crate::backups::before_update;
+use crate::backups::displaced;
 use crate::reconcile::gate::{self, Gate, wave};
 use crate::reconcile::rollout::exited;
 use crate::reconcile::slot;
@@ -189,7 +189,7 @@ pub(super) fn record(
             ..(**last).clone()
         })));
     }
-    before_update::forget_displaced(draft, before, name, &entry.snapshots);
+    displaced::forget_displaced(draft, before, name, &entry.snapshots);
     let adjusted = (before.stack_services(name))
         .filter(|old| old.removal.is_none() && !entry.changed.contains(&old.spec.name))
         .filter(|old| {

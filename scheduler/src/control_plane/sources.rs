@@ -3,14 +3,14 @@
 //! The leader reads the repository and runs `up`. Its reports count only for the generation and the commit that the record
 //! names, so work that a pause, a replacement or another leader has overtaken changes nothing.
 
+mod command;
+
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
 use wharfie_model::deployment::{Deployment, DeploymentOutcome};
-use wharfie_model::source::{
-    Baseline, FinishedSync, RunningSync, Source, SourceSecrets, SourceSpec, SourceStatus,
-};
+use wharfie_model::source::{Baseline, FinishedSync, RunningSync, Source, SourceStatus};
 
+pub use self::command::{SourceCommand, SyncReport};
 use super::command::Reply;
 use super::error::CommandError;
 use super::history;
@@ -20,56 +20,6 @@ use crate::state::{Change, Draft, State};
 const KIND: &str = "source";
 /// After this many, a commit has failed. It may be what stops the leaders.
 const MAX_INTERRUPTIONS: u32 = 3;
-
-/// A command about one source.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum SourceCommand {
-    Add {
-        spec: Box<SourceSpec>,
-        secrets: Box<SourceSecrets>,
-        replace: bool,
-    },
-    /// The stack keeps running.
-    Remove,
-    /// Also abandons a sync in progress. A rollout that has begun continues.
-    Pause,
-    Resume,
-    /// Deploys the current commit, even if it has been tried or the source is paused.
-    Sync,
-    /// A webhook: deploys the current commit if it is new.
-    Check,
-    /// The leader's progress.
-    Report {
-        generation: u64,
-        report: SyncReport,
-    },
-}
-
-/// A step that the leader has taken. `request` is the latest request that it knew before it read the repository.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum SyncReport {
-    /// There is nothing to deploy.
-    Unchanged {
-        request: u64,
-    },
-    FetchFailed {
-        request: u64,
-        error: String,
-    },
-    Started {
-        commit: String,
-    },
-    /// The commit that is recorded as running was left unfinished, as by a former leader.
-    Interrupted,
-    Finished {
-        request: u64,
-        commit: String,
-        error: Option<String>,
-        log: String,
-    },
-}
 
 /// Returns how the stack differs from what its source last deployed, or `None` if it does not.
 pub fn drift(state: &State, source: &Source) -> Option<String> {

@@ -27,6 +27,7 @@ use wharfie_model::network::{Attachment, Network, mac_of};
 use wharfie_model::service::Service;
 use wharfie_model::task::{DesiredState, Task};
 
+pub(super) use self::spare::keep_addresses;
 use super::slot;
 use crate::state::{Change, Draft, State};
 pub use error::AllocationError;
@@ -168,13 +169,6 @@ pub fn reconnect(
         draft.push(Change::SetAddressCursor(network, address));
     }
     Ok(())
-}
-
-/// Keeps a container's addresses for its slot, before the state forgets that it has run. A
-/// container that waits for a node is dropped without a trace when a deployment replaces it.
-pub(super) fn keep_addresses(draft: &mut Draft<'_>, task: &Task) {
-    lease::record_container(draft, task);
-    spare::reserve(draft, task);
 }
 
 fn new_attachment(

@@ -19,6 +19,7 @@ pub(crate) mod abandoned;
 pub mod awaited;
 pub mod bind_backups;
 pub mod devices;
+mod former_name;
 pub mod host_paths;
 pub(crate) mod inventory;
 pub mod loss;
@@ -163,7 +164,7 @@ fn each_requirement(
     if let Some(task) = task.filter(|_| !state.data.is_empty()) {
         let anonymous = state.data.get(&anonymous_volumes(task).key());
         needed.extend(anonymous.map(|record| record.data.clone()));
-        needed.extend(loss::under_former_name(state, service, task));
+        needed.extend(former_name::under_former_name(state, service, task));
         needed.extend(standalone::needed(state, service, task));
     }
     needed.into_iter().filter_map(|data| {

@@ -20,7 +20,8 @@ use wharfie_model::node::NodeState;
 use wharfie_model::service::Service;
 use wharfie_model::task::{DesiredState, HealthStatus, Task, TaskState};
 
-use super::{gate, slot, volume_copies};
+use super::{slot, volume_copies};
+use crate::reconcile::slot::runs;
 use crate::state::{Draft, State};
 
 /// The reason why containers must not be stopped.
@@ -87,7 +88,7 @@ pub fn awaits_returning_replica(state: &State, tasks: &[Arc<Task>]) -> bool {
     let is_starting = |task: &Arc<Task>| {
         let health = task.status.health.as_ref();
         task.desired == DesiredState::Running
-            && gate::is_live_on_ready_node(state, task)
+            && runs::is_live_on_ready_node(state, task)
             && (task.status.state < TaskState::Running
                 || health.is_some_and(|it| it.status == HealthStatus::Starting))
     };

@@ -30,6 +30,7 @@ use wharfie_model::task::{DesiredState, Health, HealthStatus, Task, TaskState, W
 use self::rerun::Rerun;
 use super::data::{self, Access};
 use super::{restart, rollout, slot};
+use crate::reconcile::slot::runs::is_live_on_ready_node;
 use crate::state::specs::spec_of;
 use crate::state::{Draft, State, is_on_node};
 
@@ -207,11 +208,6 @@ pub(crate) fn predecessor(state: &State, service: &Service, task: &Task) -> Opti
 
 fn has_live_container(state: &State, service: &Service) -> bool {
     (state.service_tasks(&service.id)).any(|task| is_live_on_ready_node(state, task))
-}
-
-pub(super) fn is_live_on_ready_node(state: &State, task: &Task) -> bool {
-    let node = task.node.as_ref().and_then(|id| state.nodes.get(id));
-    slot::is_live(task) && node.is_some_and(|node| node.status == NodeStatus::Ready)
 }
 
 /// Returns whether the service may be the removed one under another name. Two programs must not

@@ -19,6 +19,7 @@ mod node_tree;
 mod selection;
 mod sharers;
 pub(super) mod spread;
+mod suitability;
 pub mod unschedulable;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,6 +38,9 @@ use self::capacity::{Capacities, NodeCapacity};
 use self::filter::Filter;
 use self::node_tree::{NodeTree, PlacementRequirements};
 use self::selection::{Demand, NodeSelection};
+pub(crate) use self::suitability::suits;
+pub use self::suitability::violates_constraints;
+pub(super) use self::suitability::{GlobalPlacement, waits_for_drained_node};
 pub use self::unschedulable::{IneligibleReason, Unschedulable};
 use super::colocation::Ties;
 use super::data::{self, Requirement};
@@ -460,21 +464,6 @@ pub(crate) fn missing_everywhere(state: &State, service: &Service) -> Option<Str
     Some(first.explain())
 }
 
-/// Returns whether a task's data and constraints leave it no nodes but drained ones.
-pub(super) fn waits_for_drained_node(state: &State, service: &Service, task: &Task) -> bool {
-    let is_drained = |node: &Arc<Node>| node.availability == Availability::Drain;
-    if task.status.state >= TaskState::Assigned || !state.nodes.values().any(is_drained) {
-        return false;
-    }
-    let filter = spec_of(state, task).and_then(|spec| {
-        let data = data::requirements(state, service, spec, Some(task)).ok()?;
-        Filter::new(spec, &data).ok()
-    });
-    filter.is_some_and(|filter| {
-        (state.nodes.values()).all(|node| is_drained(node) || filter.unsuitable(node).is_some())
-    })
-}
-
 /// Returns the resource that a node lacks for a task.
 ///
 /// A prepared container may use its predecessor's resources. Without a predecessor, as with
@@ -648,16 +637,6 @@ pub(crate) fn must_move(state: &State, service: &Service, spec: &ServiceSpec, ta
     violates_constraints(spec, node) && !nodes::is_bound(state, service, task)
 }
 
-/// Returns whether a service's constraints or platform exclude a node.
-pub fn violates_constraints(spec: &ServiceSpec, node: &Node) -> bool {
-    Filter::new(spec, &[]).is_ok_and(|filter| filter.unsuitable(node).is_some())
-}
-
-/// Returns whether a node accepts new containers and meets a service's constraints.
-pub(crate) fn suits(spec: &ServiceSpec, node: &Node) -> bool {
-    Filter::new(spec, &[]).is_ok_and(|filter| filter.ineligible_reason(node).is_none())
-}
-
 /// Returns the reason why a node cannot take over all of these containers, if their data comes along.
 pub fn refusal_of_group(state: &State, tasks: &[Arc<Task>], node: &Arc<Node>) -> Option<String> {
     let mut capacity = NodeCapacity::of(state, node);
@@ -697,37 +676,6 @@ fn is_at_maximum(
     let others =
         (present.chain(arriving)).filter(|it| it.service == task.service && it.slot != task.slot);
     max > 0 && BTreeSet::from_iter(others.map(|it| it.slot)).len() >= max
-}
-
-/// The nodes of a global service.
-pub(super) struct GlobalPlacement {
-    filter: Result<Filter, Unschedulable>,
-}
-
-impl GlobalPlacement {
-    pub(super) fn of(state: &State, service: &Service) -> Self {
-        // Lost files are no reason to remove containers: the next ones wait for them.
-        let data = data::remaining_requirements(state, service, &service.spec, None);
-        let filter = Filter::new(&service.spec, &data);
-        Self { filter }
-    }
-
-    /// Returns whether a node keeps its existing container.
-    pub(super) fn keeps(&self, node: &Node) -> bool {
-        node.availability != Availability::Drain && self.suits(node)
-    }
-
-    /// Returns whether a node meets the requirements, whatever its status and availability.
-    pub(super) fn suits(&self, node: &Node) -> bool {
-        let filter = self.filter.as_ref();
-        filter.is_ok_and(|filter| filter.unsuitable(node).is_none())
-    }
-
-    /// Returns whether a node gets a new container.
-    pub(super) fn accepts(&self, node: &Node) -> bool {
-        let filter = self.filter.as_ref();
-        filter.is_ok_and(|filter| filter.ineligible_reason(node).is_none())
-    }
 }
 
 /// Returns whether a container could run on another node.

@@ -14,6 +14,7 @@
 mod cycles;
 mod dependents;
 pub mod exited;
+mod failed_runs;
 mod order;
 mod outcome;
 mod progress;
@@ -30,13 +31,14 @@ use wharfie_model::slot::{Cause, Hold};
 use wharfie_model::task::{DesiredState, StopRequest, Task, TaskState, WaitsFor};
 use wharfie_model::time::Timestamp;
 
+pub(crate) use self::failed_runs::failure;
 pub use self::order::of_service as update_order;
 pub(crate) use self::order::reason_to_stop_before_move;
 use self::outcome::RolloutOutcome;
 pub(crate) use self::progress::awaited_budget;
 pub use self::progress::{RolloutProgress, progress};
 use self::slots::{RolloutMode, Slot, SlotState};
-pub(crate) use self::slots::{deadline, failure, may_take_over, proven_at};
+pub(crate) use self::slots::{deadline, may_take_over, proven_at};
 use super::gate::{self, Gate};
 use super::place::{self, AvoidedNodes, Displaced, IneligibleReason};
 use super::{data, disruption, nodes, owners, pre_start_steps, slot};

@@ -8,7 +8,8 @@ use wharfie_model::node::{Availability, Node};
 use wharfie_model::service::{Service, ServiceMode, UpdateOrder};
 use wharfie_model::task::{DesiredState, HealthStatus, Task, TaskState, WaitsFor};
 
-use super::{gate, rollout, slot};
+use super::{rollout, slot};
+use crate::reconcile::slot::runs;
 use crate::state::{Draft, State};
 
 pub(super) fn pass(draft: &mut Draft<'_>) {
@@ -146,7 +147,7 @@ fn awaits_remaining_replica(state: &State, service: &Service) -> bool {
     let is_starting = |task: &Arc<Task>| {
         let health = task.status.health.as_ref();
         task.desired == DesiredState::Running
-            && (task.status.state == TaskState::New || gate::is_live_on_ready_node(state, task))
+            && (task.status.state == TaskState::New || runs::is_live_on_ready_node(state, task))
             && health.is_none_or(|it| it.status == HealthStatus::Starting && !it.is_paused)
     };
     service.rollout.has_ended()

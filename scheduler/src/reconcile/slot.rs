@@ -11,7 +11,7 @@ mod identity;
 mod layout;
 mod roles;
 mod rows;
-mod runs;
+pub(crate) mod runs;
 mod step;
 mod tasks;
 mod view;

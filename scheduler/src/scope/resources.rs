@@ -1,6 +1,7 @@
 //! The networks, volumes, secrets and configs that a scope may declare and use.
 
 use ipnet::IpNet;
+use wharfie_model::backup::BackupPolicy;
 use wharfie_model::content::ContentSpec;
 use wharfie_model::content_template::is_template;
 use wharfie_model::network::{Ipv6Pool, Network, NetworkSpec};
@@ -8,6 +9,8 @@ use wharfie_model::scope::GrantKind;
 use wharfie_model::volume::VolumeSpec;
 
 use super::review::{Kind, Owner, Review};
+use crate::control_plane::history;
+use crate::state::State;
 
 /// The options that affect only the traffic within a network.
 const NETWORK_OPTIONS: [&str; 3] = [
@@ -106,8 +109,7 @@ pub(super) fn volume(review: &mut Review<'_>, spec: &VolumeSpec) {
         storage(review, name);
     }
     // Backups fill the cluster's repository, and a shorter policy deletes the earlier ones.
-    let is_set_here =
-        !*external || crate::control_plane::sets_backup(review.state, &review.declared.name, spec);
+    let is_set_here = !*external || sets_backup(review.state, &review.declared.name, spec);
     let stored = review.state.volumes.get(name).filter(|_| is_set_here);
     let has_other_backup = stored.and_then(|it| it.spec.backup.as_ref()) != backup.as_ref();
     if has_other_backup {
@@ -167,4 +169,22 @@ pub(super) fn content(review: &mut Review<'_>, kind: Kind, spec: &ContentSpec) {
     } else {
         review.declares(kind, name);
     }
+}
+
+/// Returns whether a stack decides on the `backup` of an external volume: it has one, or has just dropped it.
+pub(crate) fn sets_backup(state: &State, stack: &str, external: &VolumeSpec) -> bool {
+    external.backup.is_some() || deployed_backup(state, stack, &external.name).is_some()
+}
+
+pub(crate) fn deployed_backup<'a>(
+    state: &'a State,
+    stack: &'a str,
+    volume: &str,
+) -> Option<&'a BackupPolicy> {
+    let mut declared = history::deployments(state, stack)
+        .last()?
+        .definition
+        .volumes
+        .values();
+    declared.find(|it| it.name == volume)?.backup.as_deref()
 }

@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use wharfie_model::backup::BackupPolicy;
 use wharfie_model::container::MountSource;
 use wharfie_model::fencing::NodeLossPolicy;
 use wharfie_model::service::{DependencyCondition, ServiceMode, ServiceSpec};
@@ -12,10 +11,10 @@ use wharfie_model::stack::Stack;
 use wharfie_model::volume::{Volume, VolumeSpec};
 
 use crate::control_plane::error::CommandError;
-use crate::control_plane::history;
 use crate::reconcile::data::host_paths::bind_mounts;
 use crate::reconcile::data::outside_snapshots;
 use crate::reconcile::own_volumes;
+use crate::scope::resources::{deployed_backup, sets_backup};
 use crate::state::{Change, Draft, State};
 
 pub(super) fn check(
@@ -287,20 +286,6 @@ pub(super) fn apply_settings(
         }
     }
     Ok(())
-}
-
-/// Returns whether a stack decides on the `backup` of an external volume: it has one, or has just dropped it.
-pub(crate) fn sets_backup(state: &State, stack: &str, external: &VolumeSpec) -> bool {
-    external.backup.is_some() || deployed_backup(state, stack, &external.name).is_some()
-}
-
-fn deployed_backup<'a>(state: &'a State, stack: &'a str, volume: &str) -> Option<&'a BackupPolicy> {
-    let mut declared = history::deployments(state, stack)
-        .last()?
-        .definition
-        .volumes
-        .values();
-    declared.find(|it| it.name == volume)?.backup.as_deref()
 }
 
 /// Applies the `backup` of an external volume, which remains without an owner.

@@ -127,3 +127,10 @@ pub(super) fn addresses(state: &State, network: &Network, task: &Task) -> Option
     let spare = spare.find(|spare| spare.network == network.id && !is_taken(spare))?;
     Some((spare.address, spare.ipv6))
 }
+
+/// Keeps a container's addresses for its slot, before the state forgets that it has run. A
+/// container that waits for a node is dropped without a trace when a deployment replaces it.
+pub(crate) fn keep_addresses(draft: &mut Draft<'_>, task: &Task) {
+    lease::record_container(draft, task);
+    reserve(draft, task);
+}

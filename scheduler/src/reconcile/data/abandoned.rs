@@ -18,6 +18,7 @@ use wharfie_model::task::{DesiredState, Task, TaskState, TaskStatus};
 use wharfie_model::time::Timestamp;
 
 use super::{anonymous_volumes, awaited, inventory, records};
+use crate::reconcile::data::records::unowned;
 use crate::reconcile::slot;
 use crate::state::{Change, Draft, State};
 
@@ -134,11 +135,4 @@ fn was_refused(state: &State, task: &Task) -> bool {
         && state.service_of(task).is_some_and(|service| {
             service.removal.is_none() && !state.is_stopped(&service.id, task.slot)
         })
-}
-
-pub(super) fn unowned(container: &str) -> Data {
-    Data::AnonymousVolumes {
-        service: None,
-        container: container.to_owned(),
-    }
 }

@@ -26,14 +26,11 @@ use wharfie_model::node_health::AfterRestore;
 use wharfie_model::task::Task;
 
 use super::standalone::NO_STACK;
-use super::{Access, Requirement, abandoned, mounted, requirements};
+use super::{Access, Requirement, mounted, records, requirements};
+pub use crate::reconcile::place::unschedulable::REJOIN_HINT;
 use crate::reconcile::placeholders::filled_container;
 use crate::state::specs::spec_of;
 use crate::state::{Change, Draft, State};
-
-/// What to do about a worker that refuses the restored manager, because that manager was demoted or
-/// removed after the backup, or the CA was rotated.
-pub const REJOIN_HINT: &str = "If the node is running but does not connect, it may not trust the restored manager: run `wharfie leave --force` there, join it again, and keep its data with `wharfie volume adopt`";
 
 /// Returns a worker that has not reported its data since the restore.
 pub fn node(state: &State) -> Option<&Arc<Node>> {
@@ -101,7 +98,7 @@ fn written_data(state: &State, task: &Task) -> BTreeSet<Data> {
         data.extend(super::shared::written(state, task));
     }
     if task.status.anonymous_volumes {
-        data.insert(abandoned::unowned(&task.name));
+        data.insert(records::unowned(&task.name));
     }
     data
 }

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use wharfie_model::copies::Location;
-use wharfie_model::data::{Data, DataRecord};
+use wharfie_model::data::Data;
 use wharfie_model::id::{ContainerId, NodeId};
 use wharfie_model::node::Node;
 use wharfie_model::service::Service;
@@ -130,25 +130,6 @@ pub(crate) fn has_anonymous_data(state: &State, service: &Service) -> bool {
     let is_own = |data: &Data| matches!(data, Data::AnonymousVolumes { service: Some(id), .. } if *id == service.id);
     state.data.values().any(|record| is_own(&record.data))
         || (state.service_tasks(&service.id)).any(|task| keeps_anonymous_volumes(service, task))
-}
-
-/// Returns the lost anonymous volumes of a slot that has another `container_name` by now. Only the
-/// first slot can have such a name.
-pub(super) fn under_former_name(state: &State, service: &Service, task: &Task) -> Option<Data> {
-    let stack = service.stack.as_ref().filter(|_| task.slot == 1)?;
-    let prefix = format!("{stack}-{}-", service.spec.name);
-    let is_of_slot = |record: &&Arc<DataRecord>| {
-        let Data::AnonymousVolumes {
-            service: Some(id),
-            container,
-        } = &record.data
-        else {
-            return false;
-        };
-        let number = (container.strip_prefix(&prefix)).and_then(|it| it.parse::<u32>().ok());
-        *id == service.id && number.is_none_or(|it| it == 1) && record.copies.is_lost()
-    };
-    (state.data.values().find(is_of_slot)).map(|record| record.data.clone())
 }
 
 /// Drops the records of anonymous volumes whose service is gone, and of paths whose standalone

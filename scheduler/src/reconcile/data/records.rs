@@ -92,3 +92,10 @@ pub(super) fn forget(draft: &mut Draft<'_>, is_match: impl Fn(&State, &DataRecor
         draft.push(Change::RemoveData(key));
     }
 }
+
+pub(super) fn unowned(container: &str) -> Data {
+    Data::AnonymousVolumes {
+        service: None,
+        container: container.to_owned(),
+    }
+}

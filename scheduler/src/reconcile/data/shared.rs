@@ -16,7 +16,8 @@ use wharfie_model::task::{DesiredState, Task, TaskState};
 use super::standalone::NO_STACK;
 use super::{host_paths, records, sharing, volume_sources};
 use crate::reconcile::placeholders::container_data;
-use crate::reconcile::{gate, own_volumes, slot, volume_copies};
+use crate::reconcile::slot::runs;
+use crate::reconcile::{own_volumes, slot, volume_copies};
 use crate::state::specs::spec_of;
 use crate::state::{Draft, State};
 
@@ -127,7 +128,7 @@ pub(in crate::reconcile) fn awaited_first_user(
         };
         let first = users
             .iter()
-            .find(|it| gate::is_live_on_ready_node(state, it))?;
+            .find(|it| runs::is_live_on_ready_node(state, it))?;
         (!users.iter().any(has_filled))
             .then(|| format!("waiting for {} to initialize volume {name}", first.name))
     })

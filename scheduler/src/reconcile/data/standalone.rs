@@ -16,9 +16,9 @@ use wharfie_model::node::Node;
 use wharfie_model::service::Service;
 use wharfie_model::task::{DesiredState, Task};
 
-use super::abandoned::unowned;
 use super::host_paths::{self, bind_mounts};
 use super::{anonymous_volumes, keeps_anonymous_volumes, records};
+use crate::reconcile::data::records::unowned;
 use crate::state::{Draft, State};
 
 /// The stack name in the [`Data::HostPath`] of a container that has no stack.

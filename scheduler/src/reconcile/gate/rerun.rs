@@ -12,7 +12,8 @@ use wharfie_model::slot::Hold;
 use wharfie_model::task::{DesiredState, Task, TaskState, WaitsFor};
 use wharfie_model::time::Timestamp;
 
-use super::{is_live_on_ready_node, is_updating};
+use super::is_updating;
+use crate::reconcile::slot::runs::is_live_on_ready_node;
 use crate::reconcile::{owners, place, restart, slot};
 use crate::state::State;
 

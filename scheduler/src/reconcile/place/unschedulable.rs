@@ -235,7 +235,7 @@ impl fmt::Display for Unschedulable {
             Self::NodeAwaited { node } => write!(
                 f,
                 "{NO_NODE} yet: node {node} may have newer data than the restored backup; start that node, or remove it with `wharfie node rm --force {node}`. {}",
-                crate::reconcile::data::awaited::REJOIN_HINT
+                REJOIN_HINT
             ),
             Self::DataLost(LostData { data, node }) => {
                 let name = data.name();
@@ -290,3 +290,7 @@ fn by_count(reasons: &BTreeMap<IneligibleReason, usize>) -> Vec<(&IneligibleReas
     all.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
     all
 }
+
+/// What to do about a worker that refuses the restored manager, because that manager was demoted or
+/// removed after the backup, or the CA was rotated.
+pub const REJOIN_HINT: &str = "If the node is running but does not connect, it may not trust the restored manager: run `wharfie leave --force` there, join it again, and keep its data with `wharfie volume adopt`";

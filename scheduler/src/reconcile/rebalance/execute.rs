@@ -21,7 +21,8 @@ use super::{in_progress, obstacles, update};
 use crate::reconcile::colocation::Ties;
 use crate::reconcile::place::spread::{Occupancy, Spread};
 use crate::reconcile::place::{AvoidedNodes, Displaced};
-use crate::reconcile::{gate, rollout, slot};
+use crate::reconcile::slot::runs;
+use crate::reconcile::{rollout, slot};
 use crate::state::resource_usage::Claim;
 use crate::state::{Draft, State};
 
@@ -298,7 +299,7 @@ fn canceled(reason: impl Into<String>) -> MoveStage {
 }
 
 fn is_stopping(state: &State, task: &Task) -> bool {
-    task.desired > DesiredState::Running && gate::is_live_on_ready_node(state, task)
+    task.desired > DesiredState::Running && runs::is_live_on_ready_node(state, task)
 }
 
 /// Returns whether the scheduler has stopped this latest run of a container, so that no restart

@@ -15,8 +15,9 @@ use wharfie_model::service::{Service, ServiceSpec, UpdateOrder};
 use wharfie_model::task::{Task, TaskState};
 use wharfie_model::update_order::StopFirstReason;
 
-use super::slots::{Slot, failure};
+use super::slots::Slot;
 use crate::reconcile::allocate::virtual_ip;
+use crate::reconcile::rollout::failed_runs::failure;
 use crate::reconcile::{place, slot};
 use crate::state::State;
 

@@ -15,13 +15,14 @@ use wharfie_model::quantity::plural;
 use wharfie_model::rollout::{MIN_RUN, RolloutPhase};
 use wharfie_model::service::{Service, UpdateOrder};
 use wharfie_model::slot::{Cause, Hold, Slot as SlotRow};
-use wharfie_model::task::{DesiredState, HealthStatus, Task, TaskState};
+use wharfie_model::task::{DesiredState, Task, TaskState};
 use wharfie_model::time::Timestamp;
 
 use super::order;
 use crate::reconcile::disruption::{self, BudgetError};
 use crate::reconcile::gate::{self, Gate, wave};
 use crate::reconcile::place::{Displaced, IneligibleReason};
+use crate::reconcile::rollout::failed_runs::failure;
 use crate::reconcile::{restart, slot};
 use crate::state::State;
 
@@ -445,38 +446,6 @@ fn failed_run<'a>(state: &'a State, new: &'a Task) -> &'a Task {
     let mut runs = state.container_tasks(&new.container).rev();
     let ended = runs.find(|run| run.status.state.is_terminal());
     ended.map_or(new, AsRef::as_ref)
-}
-
-/// Returns a new container's failure, if the container itself is at fault. A requested stop or the
-/// loss of its node is not its fault.
-pub(crate) fn failure(state: &State, new: &Task) -> Option<String> {
-    let status = &new.status;
-    if matches!(status.state, TaskState::Failed | TaskState::Rejected) {
-        return Some(match status.exit_code {
-            Some(code) if status.state == TaskState::Failed && !status.reason.contains("exit") => {
-                format!("it exited with code {code}: {}", status.reason)
-            }
-            _ => status.reason.clone(),
-        });
-    }
-    if status.state.is_terminal() {
-        return None;
-    }
-    if new.failures > 0 {
-        let runs = state.container_tasks(&new.container);
-        let ended = runs.rev().find(|run| run.status.state.is_terminal());
-        let reason = ended.map_or("it ended", |run| run.status.reason.as_str());
-        return Some(match new.failures {
-            1 => reason.to_owned(),
-            many => format!("{reason}, {many} times in a row"),
-        });
-    }
-    let health = status.health.as_ref()?;
-    let is_unhealthy = health.status == HealthStatus::Unhealthy;
-    is_unhealthy.then(|| match health.failures() {
-        Some(failures) => format!("it is unhealthy ({failures})"),
-        None => "it is unhealthy".to_owned(),
-    })
 }
 
 /// Returns the deadline for a container's next progress, which each state change resets. Returns

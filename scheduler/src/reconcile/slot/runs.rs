@@ -1,9 +1,10 @@
 //! Facts about a container's runs.
 
+use wharfie_model::node::NodeStatus;
 use wharfie_model::reason::ReasonCode;
 use wharfie_model::task::{DesiredState, HealthStatus, Task, TaskState, WaitsFor};
 
-use crate::reconcile::gate;
+use crate::reconcile::slot;
 use crate::state::State;
 
 /// Returns whether a node is running the container, or may start it at any moment.
@@ -41,7 +42,7 @@ pub(crate) fn takes_requests(state: &State, task: &Task) -> bool {
     task.desired == DesiredState::Running
         && is_serving(task)
         && (task.status.health.as_ref()).is_none_or(|health| !health.is_paused)
-        && gate::is_live_on_ready_node(state, task)
+        && is_live_on_ready_node(state, task)
 }
 
 /// Returns whether this is a new container that is still waiting for its dependencies, or has no
@@ -90,4 +91,9 @@ pub(crate) fn is_refused(task: &Task) -> bool {
 /// have anonymous volumes.
 pub(crate) fn is_unreported(state: &State, task: &Task) -> bool {
     is_live(task) && task.status.state < TaskState::Ready && !has_container_run(state, task)
+}
+
+pub(crate) fn is_live_on_ready_node(state: &State, task: &Task) -> bool {
+    let node = task.node.as_ref().and_then(|id| state.nodes.get(id));
+    slot::is_live(task) && node.is_some_and(|node| node.status == NodeStatus::Ready)
 }
