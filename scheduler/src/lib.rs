@@ -15,6 +15,8 @@
 //! | [`alerts`] | the problems that people are told about, and when |
 //! | [`why`] | the reasons why a service is not running |
 //!
+//! [`raft`], [`state`] and [`reconcile`] come from crates of their own, which cannot import the other modules.
+//!
 //! This crate never reads a clock, a file, a socket or the environment, and has no random numbers: time,
 //! file contents and seeds are arguments, so that every decision can be replayed. `clippy.toml` next to the
 //! manifest enforces it.
@@ -49,10 +51,19 @@ pub mod drain;
 pub mod images;
 pub mod operations;
 pub mod plan;
-pub mod raft;
 pub mod reachability;
-pub mod reconcile;
 pub mod scope;
-pub mod state;
 pub mod status;
 pub mod why;
+
+pub use wharfie_raft as raft;
+pub use wharfie_reconciler::state;
+
+/// Decides which changes bring the actual state to the desired state: see [`wharfie_reconciler::reconcile`].
+pub mod reconcile {
+    pub use wharfie_reconciler::reconcile::*;
+
+    // They are in this crate because they send commands.
+    #[cfg(test)]
+    mod tests;
+}

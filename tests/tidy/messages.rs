@@ -25,7 +25,10 @@ const ALLOWED: [(&str, usize); 7] = [
     // These only avoid displaying the same words twice.
     ("cli/crates/commands/src/commands/why.rs", 2),
     ("cli/crates/commands/src/progress/status_diff.rs", 1),
-    ("scheduler/src/reconcile/rollout/slots.rs", 1),
+    (
+        "scheduler/crates/reconciler/src/reconcile/rollout/slots.rs",
+        1,
+    ),
 ];
 
 /// Returns whether a line searches a message, or compares a reason with a fixed text.

@@ -16,9 +16,9 @@ const CHANGES: [&str; 7] = [
 ];
 
 const ALLOWED: [&str; 3] = [
-    "scheduler/src/reconcile/slot/",
+    "scheduler/crates/reconciler/src/reconcile/slot/",
     // It applies the changes.
-    "scheduler/src/state",
+    "scheduler/crates/reconciler/src/state",
     // It plays the part of the nodes in a preview.
     "scheduler/src/plan/outlook.rs",
 ];
@@ -26,7 +26,7 @@ const ALLOWED: [&str; 3] = [
 #[test]
 fn only_the_slot_module_writes_tasks() {
     let mut writers = Vec::new();
-    for path in sources("scheduler/src") {
+    for path in sources("scheduler") {
         let file = name(&path);
         if is_test(&path) || ALLOWED.iter().any(|allowed| file.starts_with(allowed)) {
             continue;

@@ -3,6 +3,7 @@ pub(crate) mod world;
 mod containers;
 mod contents;
 mod deploying;
+mod digest;
 mod flags;
 mod harm;
 mod history;

@@ -1,5 +1,6 @@
 //! Tests container placement, and how containers move when nodes change.
 
+mod addresses;
 mod autoscale;
 mod backups;
 mod canaries;
@@ -20,8 +21,12 @@ mod older_containers;
 mod operations;
 mod outages;
 mod overlapping_commands;
+mod owners;
+mod placement;
+mod progress;
 mod published_ports;
 mod rebalance;
+mod restart_policies;
 mod restarts;
 mod rollouts;
 mod schedules;
