@@ -33,7 +33,7 @@ use tokio::net::UnixListener;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 use wharfie_api::Events;
-use wharfie_api::proxy::ProxyServer;
+use wharfie_api::ProxyServer;
 use wharfie_builder::{Builder, SandboxConfig, Sandboxes};
 use wharfie_cluster::audit::{AuditLog, Recorder};
 use wharfie_cluster::autolock::{self, KeyFile};

@@ -45,7 +45,7 @@ const PURE: [&str; 24] = [
     "agent/crates/host/src/monitoring/page.rs",
     "agent/crates/host/src/monitoring/schedule.rs",
     "agent/crates/api/src/docker/swarm/describe.rs",
-    "agent/crates/api/src/docker/service_name.rs",
+    "agent/crates/api-engine/src/docker/service_name.rs",
     "agent/crates/api/src/docker/swarm/translate.rs",
     "agent/crates/api/src/ui/guard.rs",
     "agent/crates/api/src/ui/session.rs",

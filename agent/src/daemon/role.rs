@@ -12,8 +12,8 @@ use std::sync::Arc;
 
 use scheduler::control_plane::Command;
 use tokio::sync::watch;
+use wharfie_api::ProxyServer;
 use wharfie_api::proxy;
-use wharfie_api::proxy::ProxyServer;
 use wharfie_cluster::audit::{self, AuditLog};
 use wharfie_cluster::manager::worker::{self, Statuses};
 use wharfie_cluster::manager::{self, ManagerConfig, ManagerHandle, StartMode, forward};

@@ -7,8 +7,8 @@ use super::http::{Client, Request, Response};
 use super::site::{IDLE_WORKER, MANAGER, Session, Site, WORKER};
 use super::table::{Outcome, Table, markdown, row};
 
-const POLICIES: &str = include_str!("../../../agent/crates/api/src/endpoint/policies.txt");
-const SCOPED: &str = include_str!("../../../agent/crates/api/src/endpoint/scoped.txt");
+const POLICIES: &str = include_str!("../../../agent/crates/api-engine/src/endpoint/policies.txt");
+const SCOPED: &str = include_str!("../../../agent/crates/api-engine/src/endpoint/scoped.txt");
 
 /// These take no input that could make them harmless. Clients that may use them send them to the idle worker.
 const DISRUPTIVE: [&str; 2] = ["POST /x/cluster/recover", "POST /x/host/shutdown"];

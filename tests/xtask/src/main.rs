@@ -113,7 +113,7 @@ fn check() -> anyhow::Result<()> {
 
 fn generate() -> anyhow::Result<()> {
     for test in [
-        "wharfie-api --lib openapi",
+        "wharfie-api-engine --lib openapi",
         "wharfie --test scenarios access::page",
     ] {
         run(cargo(&format!("test --locked --package {test}")).env("WHARFIE_GENERATE", "1"))?;

@@ -15,6 +15,8 @@
 //! [`proxy`] forwards a request to the node that runs the container, if only its host can answer.
 //! [`read_consistency`] confirms the cluster's state with the leader before it is shown.
 //!
+//! Those three, the requests and errors, and most of [`docker`] are in [`wharfie_api_engine`].
+//!
 //! Docker's JSON types stay in [`docker`]; everything else uses the scheduler's types. Handlers keep no
 //! state between requests except in [`Context`]: they answer from the cluster's state and the drivers.
 //!
@@ -40,50 +42,40 @@ use std::sync::Arc;
 use futures::future::join_all;
 use tokio::net::UnixListener;
 use tokio_util::sync::CancellationToken;
+use wharfie_api_engine::{
+    audit, caller, context, endpoint, error, filters, frame, hijack, paused_for_copy, query,
+    request, response, rootless, socket, sorted, stuck_removal, typed, upload, version,
+    volume_plugins,
+};
 use wharfie_model::node::Role;
 use wharfie_sys::tasks;
 
-mod audit;
 pub mod backup_schedule;
 mod buildkit;
-mod caller;
-mod context;
-pub mod docker;
-mod endpoint;
-mod error;
-mod filters;
-mod frame;
-mod hijack;
 mod listen;
 mod local_client;
 pub mod locked;
 pub mod node_repository;
-mod paused_for_copy;
-pub mod proxy;
-mod query;
-mod quorum_backoff;
+mod proxy_server;
 mod read_consistency;
 pub mod remote;
-mod request;
-mod request_line;
-mod response;
-mod rootless;
 mod route;
 mod scope;
 mod server;
 mod server_tls;
-mod socket;
-mod sorted;
 pub mod source_sync;
 mod startup;
-mod stuck_removal;
-mod typed;
 pub mod ui;
-mod upload;
-mod version;
-mod volume_plugins;
 mod webhooks;
 mod x;
+
+/// The Docker Engine API: [`wharfie_api_engine::docker`], and the endpoints that share their code with [`x`].
+pub mod docker {
+    pub use wharfie_api_engine::docker::*;
+
+    pub(crate) mod build;
+    pub(crate) mod swarm;
+}
 
 pub use buildkit::new_buildkit;
 pub use context::Context;
@@ -91,7 +83,9 @@ pub use docker::event_history::Events;
 use docker::event_history::Versions;
 pub use error::EngineError;
 pub use listen::{ListenError, listen, socket_group};
+pub use proxy_server::ProxyServer;
 use remote::RemoteListener;
+pub use wharfie_api_engine::proxy;
 pub use x::backups::schedule::run_snapshots;
 pub use x::delivery::copies::keep_image_copies;
 pub use x::delivery::gc::collect_images;

@@ -14,7 +14,6 @@
 //! | [`scheduler::scope`] | every attribute of a stack, in the decision that commits it |
 
 pub(crate) mod image_name;
-pub(crate) mod permission;
 pub(crate) mod token;
 
 use std::collections::BTreeMap;
@@ -27,8 +26,8 @@ use wharfie_api_types::x::cluster::ClusterInfo;
 use wharfie_model::scope::StackScope;
 use wharfie_sys::body::Body;
 
-use self::permission::Permission;
 use crate::docker::{lookup, system};
+use crate::endpoint::permission::{self, Permission};
 use crate::endpoint::{Endpoint, ImageEndpoint};
 use crate::error::EngineError;
 use crate::request::ApiRequest;

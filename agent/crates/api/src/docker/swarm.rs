@@ -8,7 +8,7 @@
 //!
 //! | module | content |
 //! |---|---|
-//! | [`services`], [`tasks`], [`logs`], [`nodes`], [`cluster`] | the read-only endpoints |
+//! | [`services`], [`tasks`], [`logs`], [`nodes`], [`swarm_cluster`] | the read-only endpoints |
 //! | [`change`], [`membership`] | creating, updating and removing services; `docker swarm` |
 //! | [`round_trip`] | what older clients drop from a service spec that they send back |
 //! | [`spec`] | unsupported fields in Docker's service spec |
@@ -18,7 +18,6 @@
 //! without a cluster is a manager of its own services.
 
 mod change;
-mod cluster;
 mod describe;
 mod logs;
 mod membership;
@@ -36,6 +35,7 @@ use scheduler::control_plane::CommandError;
 
 use self::logs::LogSource;
 use self::membership::SwarmChange;
+use super::swarm_cluster;
 use crate::Context;
 use crate::endpoint::SwarmEndpoint;
 use crate::error::EngineError;
@@ -43,8 +43,6 @@ use crate::request::ApiRequest;
 use crate::response::ApiResult;
 use crate::typed::ResponseBody as _;
 use crate::x;
-
-pub(super) use self::cluster::{info, ping_status};
 
 /// Dispatches a request under `/swarm`, `/nodes`, `/services` or `/tasks` to its handler.
 pub(crate) async fn route(
@@ -58,8 +56,8 @@ pub(crate) async fn route(
 async fn handle(context: Arc<Context>, request: ApiRequest, endpoint: SwarmEndpoint) -> ApiResult {
     use SwarmEndpoint as E;
     match &endpoint {
-        E::Inspect => cluster::inspect(&context),
-        E::UnlockKey => cluster::unlock_key(&context),
+        E::Inspect => swarm_cluster::inspect(&context),
+        E::UnlockKey => swarm_cluster::unlock_key(&context),
         E::Init => membership::change(&context, request, SwarmChange::Init).await,
         E::Join => membership::change(&context, request, SwarmChange::Join).await,
         E::Leave => membership::change(&context, request, SwarmChange::Leave).await,

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use http::StatusCode;
 use scheduler::control_plane::command::{ClusterUpdate, Command, Force, NodeUpdate, Reply};
 use scheduler::control_plane::sources::SourceCommand;
 use scheduler::control_plane::{find_node, preview_rebalance};
@@ -13,11 +12,10 @@ use wharfie_api_types::x::cluster::{
 };
 use wharfie_api_types::x::node::{ManagerStatus, NodeRemoved, NodeView, TaskView};
 use wharfie_cluster::ClusterError;
-use wharfie_cluster::identity::{IdentityError, digest_of_pem, new_secret};
+use wharfie_cluster::identity::{digest_of_pem, new_secret};
 use wharfie_cluster::info;
 use wharfie_cluster::{autolock, ca_rotation};
 use wharfie_model::node::Role;
-use wharfie_sys::error_chain::ErrorChain;
 use wharfie_sys::time_format;
 
 use super::{alerts, cluster_backup, operations, sources, ui_tokens};
@@ -355,40 +353,4 @@ fn timestamp(time: std::time::SystemTime) -> wharfie_model::time::Timestamp {
             u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
         });
     wharfie_model::time::Timestamp::from_nanos(nanos)
-}
-
-impl From<ClusterError> for EngineError {
-    fn from(error: ClusterError) -> Self {
-        if let ClusterError::Refused(command_error) = error {
-            return Self::Refused(command_error);
-        }
-        let status = match &error {
-            ClusterError::InvalidAddress { .. }
-            | ClusterError::AmbiguousAddress { .. }
-            | ClusterError::NoUsableAddress
-            | ClusterError::NoManagerGiven
-            | ClusterError::NoToken
-            | ClusterError::IncompleteCa
-            | ClusterError::Identity(IdentityError::Certificate { .. } | IdentityError::Key)
-            | ClusterError::Token(_) => StatusCode::BAD_REQUEST,
-            ClusterError::NotManager { .. }
-            | ClusterError::NotMember
-            | ClusterError::AlreadyMember { .. } => StatusCode::SERVICE_UNAVAILABLE,
-            ClusterError::HasWorkloads { .. }
-            | ClusterError::HasPlugin { .. }
-            | ClusterError::HasSource { .. }
-            | ClusterError::NotEmpty { .. }
-            | ClusterError::NoKnownManager { .. }
-            | ClusterError::Peer(_) => StatusCode::CONFLICT,
-            // This status lets a client repeat any request on a new connection (RFC 9110, section 15.5.20).
-            ClusterError::Restarting => StatusCode::MISDIRECTED_REQUEST,
-            _ => StatusCode::INTERNAL_SERVER_ERROR,
-        };
-        let hint = error.hint();
-        Self::Hinted {
-            status,
-            message: ErrorChain(&error).to_string(),
-            hint,
-        }
-    }
 }

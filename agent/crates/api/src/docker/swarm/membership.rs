@@ -16,12 +16,12 @@ use wharfie_model::node::{AddressPool, Availability, Role};
 use wharfie_model::service::Service;
 use wharfie_sys::go_json::Document;
 
-use super::cluster::{self, DATA_PATH_PORT, NANOS_PER_HOUR, NANOS_PER_MILLI};
 use super::nodes;
 use crate::Context;
 use crate::docker::create::text;
 use crate::docker::object_version::{out_of_sequence, version_of};
 use crate::docker::service_removal::wait_for_removed_services;
+use crate::docker::swarm_cluster::{self, DATA_PATH_PORT, NANOS_PER_HOUR, NANOS_PER_MILLI};
 use crate::error::{EngineError, bad_request};
 use crate::request::ApiRequest;
 use crate::response;
@@ -287,7 +287,7 @@ async fn update(context: &Context, mut request: ApiRequest) -> ApiResult {
     let Some(cluster) = &state.cluster else {
         return Err(EngineError::NotSwarmManager);
     };
-    let current = cluster::settings(cluster);
+    let current = swarm_cluster::settings(cluster);
     if version.and_then(|version| u64::try_from(version).ok()) != Some(version_of(&current)) {
         return Err(out_of_sequence());
     }

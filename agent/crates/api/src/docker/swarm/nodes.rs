@@ -18,10 +18,10 @@ use wharfie_cluster::info;
 use wharfie_model::node::{Availability, Node, Role};
 use wharfie_sys::time_format::rfc3339;
 
-use super::cluster::{node_address, tls_info};
 use crate::Context;
 use crate::docker::ENGINE_VERSION;
 use crate::docker::object_version::{out_of_sequence, version_of};
+use crate::docker::swarm_cluster::{node_address, tls_info};
 use crate::error::{EngineError, bad_request};
 use crate::filters::Filters;
 use crate::request::ApiRequest;

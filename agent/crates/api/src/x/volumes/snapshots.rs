@@ -23,8 +23,7 @@ use std::sync::Arc;
 
 use http::StatusCode;
 use scheduler::state::State;
-use wharfie_backup::choice::ChoiceError;
-use wharfie_backup::restic::{Restic, ResticError};
+use wharfie_backup::restic::Restic;
 use wharfie_model::backup::{Repository, RepositoryAccess};
 use wharfie_model::id::NodeId;
 use wharfie_model::node::NodeState;
@@ -97,23 +96,4 @@ pub(in crate::x) fn node_name(state: &State, id: &NodeId) -> String {
 
 fn internal(error: impl std::error::Error + 'static) -> EngineError {
     EngineError::internal(&error)
-}
-
-impl From<ChoiceError> for EngineError {
-    fn from(error: ChoiceError) -> Self {
-        refusal(
-            error.to_string(),
-            "List the snapshots with `wharfie volume snapshots`, and select one with `wharfie volume restore --at ID`.",
-        )
-    }
-}
-
-impl From<ResticError> for EngineError {
-    fn from(error: ResticError) -> Self {
-        Self::Hinted {
-            status: StatusCode::BAD_GATEWAY,
-            message: error.to_string(),
-            hint: None,
-        }
-    }
 }
