@@ -149,8 +149,8 @@ fn the_command_line_compiles_without_the_node() {
         .map(|name| format!("wharfie-{name}"))
         .chain(["agent".to_owned()])
         .collect();
-    let own =
-        ["client", "commands", "compose-files", "output"].map(|name| format!("cli/crates/{name}"));
+    let own = ["client", "commands", "compose-files", "output", "workflows"]
+        .map(|name| format!("cli/crates/{name}"));
     let shared = shared.map(|name| format!("agent/crates/{name}"));
     for folder in own.iter().chain(&shared) {
         let manifest = fs::read_to_string(root().join(folder).join("Cargo.toml")).unwrap();

@@ -24,7 +24,7 @@ const ALLOWED: [(&str, usize); 7] = [
     ("cli/crates/client/src/ssh/session.rs", 1),
     // These only avoid displaying the same words twice.
     ("cli/crates/commands/src/commands/why.rs", 2),
-    ("cli/crates/commands/src/progress/status_diff.rs", 1),
+    ("cli/crates/workflows/src/progress/status_diff.rs", 1),
     (
         "scheduler/crates/reconciler/src/reconcile/rollout/slots.rs",
         1,

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! They are mounted read-only and removed with the container. The sender packs them
-//! (`cli/crates/commands/src/deploy/bind_copy.rs`). A node that has the path mounts its own files and warns if they
+//! (`cli/crates/workflows/src/deploy/bind_copy.rs`). A node that has the path mounts its own files and warns if they
 //! differ from the copy; a `run` container fails in that case.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -53,7 +53,7 @@ pub(crate) mod pull;
 mod push;
 mod rebalance;
 mod repository;
-mod resource;
+pub(crate) mod resource;
 mod restart;
 mod rm;
 mod rollback;

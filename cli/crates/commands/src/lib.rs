@@ -2,18 +2,11 @@
 //!
 //! | module | what it does |
 //! |---|---|
-//! | [`cli`], [`args`], [`tls`], [`commands`] | parses the command line; each command has a file |
-//! | [`project`] | finds the Compose files, variables and name of a project |
-//! | [`contexts`] | stores contexts, and decides which cluster a command goes to |
-//! | [`docker`], [`nodes`], [`download`] | requests that several commands send to the node |
-//! | [`plan`], [`deploy`], [`converge`], [`progress`] | previews a change, requests it, waits until it is done, shows its progress |
-//! | [`unclean_stops`] | names the containers that a command could not stop cleanly |
-//! | [`build`], [`docker_config`] | builds images, and stores registry logins |
+//! | [`cli`], [`commands`] | parses the command line; each command has a file |
 //! | [`backup`] | backup files |
-//! | [`hosts`] | sets up and upgrades hosts over ssh |
-//! | [`log`], [`exec_session`] | prints logs, and runs interactive sessions |
-//! | [`settings`], [`systemd`], [`daemon`] | the files, the service and the code of this host's node |
-//! | [`error`] | errors, hints and exit codes |
+//! | [`daemon`] | the code of this host's node |
+//!
+//! The steps that several commands share are in [`wharfie_workflows`].
 //!
 //! This crate never depends on the node. It uses the API, and the binary provides the [`Daemon`].
 //!
@@ -30,32 +23,10 @@
 //! ```
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
-mod args;
 mod backup;
-mod build;
 mod cli;
 mod commands;
-mod contexts;
-mod converge;
 mod daemon;
-mod deploy;
-mod docker;
-mod docker_config;
-mod download;
-mod error;
-mod exec_session;
-mod hosts;
-mod log;
-mod nodes;
-mod operation;
-mod plan;
-mod progress;
-mod project;
-mod secret_commands;
-mod settings;
-mod systemd;
-mod tls;
-mod unclean_stops;
 mod volume_move;
 
 use std::ffi::OsString;
@@ -65,6 +36,11 @@ use std::process::ExitCode;
 use clap::CommandFactory as _;
 use tokio::runtime::Builder;
 use wharfie_output::{self as output, terminal};
+use wharfie_workflows::{
+    args, build, contexts, converge, deploy, docker, docker_config, download, error, exec_session,
+    hosts, image_pull, log, nodes, operation, plan, progress, project, settings, systemd, tls,
+    unclean_stops,
+};
 
 use crate::cli::Cli;
 use crate::commands::Command;

@@ -6,8 +6,7 @@ use std::process::ExitCode;
 use clap::ValueEnum;
 use futures::StreamExt;
 use wharfie_api_types::docker::image::ImageSummary;
-use wharfie_api_types::docker::progress::ProgressMessage;
-use wharfie_client::{ApiError, Client, credentials, url};
+use wharfie_client::Client;
 use wharfie_compose::{Purpose, Steps};
 use wharfie_model::container::{ContainerSpec, PullPolicy};
 use wharfie_output as output;
@@ -16,6 +15,7 @@ use super::CommandResult;
 use super::resource::repository_and_tag;
 use crate::deploy;
 use crate::error::CliError;
+use crate::image_pull::{event, pull};
 use crate::progress::{EventStatus, Progress, ProgressEvent};
 use crate::project::{Context, ServiceSelection, Warnings, dependencies};
 
@@ -240,15 +240,6 @@ async fn pull_all(
     Ok(failures.into_iter().flatten().collect())
 }
 
-/// The error of a pull.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum PullError {
-    #[error(transparent)]
-    Api(#[from] ApiError),
-    #[error("{0}")]
-    Refused(String),
-}
-
 /// Pulls one image for the given platform (by default the node's platform), and shows the progress.
 pub(super) async fn pull_one(
     context: &Context,
@@ -267,60 +258,4 @@ pub(super) async fn pull_one(
         }
     };
     deploy::interruptible(pull(client, image, platform, &show)).await
-}
-
-/// Pulls one image, and reports the progress.
-pub(crate) async fn pull(
-    client: &Client,
-    image: &str,
-    platform: Option<&str>,
-    report: &dyn Fn(ProgressEvent),
-) -> Result<(), PullError> {
-    report(event(image, "Pulling", EventStatus::Working, String::new()));
-    let (repository, tag) = match image.split_once('@') {
-        Some((repository, digest)) => (repository.to_owned(), digest.to_owned()),
-        None => repository_and_tag(image),
-    };
-    let mut query = vec![("fromImage", repository.as_str()), ("tag", tag.as_str())];
-    query.extend(platform.map(|platform| ("platform", platform)));
-    let path = url("/images/create", &query);
-    let headers = [("X-Registry-Auth", credentials::for_image(image))];
-    let mut lines = client
-        .post_lines::<ProgressMessage>(&path, &headers, None)
-        .await?;
-    let mut layers: BTreeMap<String, (u64, u64)> = BTreeMap::new();
-    while let Some(line) = lines.next().await? {
-        if !line.error.is_empty() {
-            return Err(PullError::Refused(line.error));
-        }
-        if line.status == "Downloading" && line.total_bytes() > 0 {
-            let progress = (line.current_bytes(), line.total_bytes());
-            layers.insert(line.id, progress);
-        }
-        let (current, total) = layers
-            .values()
-            .fold((0, 0), |sum, layer| (sum.0 + layer.0, sum.1 + layer.1));
-        if total > 0 {
-            let details = format!(
-                "{} / {}",
-                output::decimal_size(current),
-                output::decimal_size(total)
-            );
-            report(ProgressEvent {
-                bytes: Some((current, total)),
-                ..event(image, "Pulling", EventStatus::Working, details)
-            });
-        }
-    }
-    Ok(())
-}
-
-fn event(image: &str, text: &'static str, status: EventStatus, details: String) -> ProgressEvent {
-    ProgressEvent {
-        id: format!("Image {image}"),
-        text,
-        status,
-        details,
-        bytes: None,
-    }
 }

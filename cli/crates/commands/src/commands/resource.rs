@@ -16,6 +16,7 @@ use wharfie_output::template::RowFormat;
 
 use super::CommandResult;
 use crate::error::CliError;
+pub(super) use crate::image_pull::repository_and_tag;
 
 /// The `--format` option of a list command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -176,18 +177,6 @@ pub(super) fn success_unless(errors: &[String]) -> CommandResult {
         Ok(ExitCode::SUCCESS)
     } else {
         Err(CliError::new(errors.join("\n")))
-    }
-}
-
-/// Splits `nginx:1.27` into `nginx` and `1.27`; the default tag is `latest`.
-pub(super) fn repository_and_tag(reference: &str) -> (String, String) {
-    let name = reference
-        .split_once('@')
-        .map_or(reference, |(name, _)| name);
-    match name.rsplit_once(':') {
-        // If a slash follows, the colon introduced a registry's port rather than a tag.
-        Some((repository, tag)) if !tag.contains('/') => (repository.to_owned(), tag.to_owned()),
-        _ => (name.to_owned(), "latest".to_owned()),
     }
 }
 

@@ -637,7 +637,7 @@ fn meets(service: &ServiceStatus, condition: DependencyCondition) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::progress::tests::parse_stack;
+    use crate::progress::testing::parse_stack;
 
     /// Checks the readiness of `job`, the `run` container, which depends on `db` with the given
     /// condition.

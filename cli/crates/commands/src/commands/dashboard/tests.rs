@@ -9,7 +9,7 @@ use wharfie_client::StdStream;
 use super::model::{Effect, Event, Model, printable};
 use super::view;
 use crate::log::LogLine;
-use crate::progress::tests::parse_stack;
+use crate::progress::testing::parse_stack;
 
 fn show(model: &mut Model, services: &str) {
     let view = |status| ServiceView {

@@ -45,7 +45,7 @@ mod tests {
     use scheduler::status::ResourceStatus;
 
     use super::*;
-    use crate::progress::tests::parse_stack;
+    use crate::progress::testing::parse_stack;
 
     #[test]
     fn names_all_remaining_resources_and_the_errors_of_the_node() {
