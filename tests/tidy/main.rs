@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod crate_sizes;
 mod cycles;
 mod guarantees;
 mod imports;
