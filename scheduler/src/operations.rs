@@ -272,7 +272,8 @@ pub fn affected(state: &State, goal: &Goal) -> Vec<Arc<Task>> {
         | Goal::Rollback { .. }
         | Goal::Drain { .. }
         | Goal::Backup(_)
-        | Goal::Rebalance { .. } | Goal::Deploy { .. } => volume_copies::users(state, name),
+        | Goal::Rebalance { .. }
+        | Goal::Deploy { .. } => volume_copies::users(state, name),
     });
     let of_stack = goal
         .stack()

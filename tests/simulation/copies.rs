@@ -111,8 +111,9 @@ pub(crate) fn overlap(world: &mut World, number: u64) -> Command {
 }
 
 fn draw_volume(world: &mut World) -> Option<Arc<Volume>> {
-    let is_candidate =
-        |volume: &&Arc<Volume>| volume.copies.is_created() && !volume.is_for_move && !is_global_volume(&volume.spec.name);
+    let is_candidate = |volume: &&Arc<Volume>| {
+        volume.copies.is_created() && !volume.is_for_move && !is_global_volume(&volume.spec.name)
+    };
     let volumes = Vec::from_iter(world.committed.volumes.values().filter(is_candidate));
     let volume = volumes.get(world.random.index(volumes.len()))?;
     Some(Arc::clone(volume))

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod crate_sizes;
 mod cycles;
 mod guarantees;
 mod imports;
@@ -46,7 +47,7 @@ const PURE: [&str; 24] = [
     "agent/crates/host/src/monitoring/page.rs",
     "agent/crates/host/src/monitoring/schedule.rs",
     "agent/crates/api/src/docker/swarm/describe.rs",
-    "agent/crates/api/src/docker/service_name.rs",
+    "agent/crates/api-engine/src/docker/service_name.rs",
     "agent/crates/api/src/docker/swarm/translate.rs",
     "agent/crates/api/src/ui/guard.rs",
     "agent/crates/api/src/ui/session.rs",
@@ -150,8 +151,8 @@ fn the_command_line_compiles_without_the_node() {
         .map(|name| format!("wharfie-{name}"))
         .chain(["agent".to_owned()])
         .collect();
-    let own =
-        ["client", "commands", "compose-files", "output"].map(|name| format!("cli/crates/{name}"));
+    let own = ["client", "commands", "compose-files", "output", "workflows"]
+        .map(|name| format!("cli/crates/{name}"));
     let shared = shared.map(|name| format!("agent/crates/{name}"));
     for folder in own.iter().chain(&shared) {
         let manifest = fs::read_to_string(root().join(folder).join("Cargo.toml")).unwrap();

@@ -19,25 +19,16 @@ use wharfie_model::time::Timestamp;
 use super::command::{Dependencies, DeployOptions, Orphans, Reply};
 use super::error::CommandError;
 use super::{deploy, former_content, services};
-use crate::backups::before_update;
+use crate::backups::displaced;
 use crate::reconcile::rollout::exited;
 use crate::reconcile::slot;
+pub use crate::state::history::deployments;
 use crate::state::{Change, Draft, State};
 
 /// Number of deployments kept for each stack.
 const KEPT: usize = 10;
 /// The number of restores that a deployment remembers.
 const MAX_RESTORES: usize = 20;
-
-/// Returns a stack's recorded deployments, oldest first.
-pub fn deployments<'a>(
-    state: &'a State,
-    stack: &'a str,
-) -> impl Iterator<Item = &'a Arc<Deployment>> {
-    let keys = Deployment::key(stack, 0)..=Deployment::key(stack, u64::MAX);
-    let rows = state.deployments.range(keys);
-    rows.filter(move |deployment| deployment.stack == stack)
-}
 
 /// Returns whether a service, which now has another image, moved off this image because of a
 /// failure or a rollback.
@@ -109,7 +100,7 @@ pub(super) fn record(
     if entry.changed.is_empty() && last.is_some_and(|last| last.definition == definition) {
         return;
     }
-    before_update::forget_displaced(draft, before, name, &entry.snapshots);
+    displaced::forget_displaced(draft, before, name, &entry.snapshots);
     let adjusted = (before.stack_services(name))
         .filter(|old| old.removal.is_none() && !entry.changed.contains(&old.spec.name))
         .filter(|old| {

@@ -92,7 +92,8 @@ fn is_same(one: &Goal, other: &Goal) -> bool {
         | Goal::Restore { .. }
         | Goal::Drain { .. }
         | Goal::Backup(_)
-        | Goal::Rebalance { .. } | Goal::Deploy { .. } => None,
+        | Goal::Rebalance { .. }
+        | Goal::Deploy { .. } => None,
     };
     one == other && one.backup().is_none()
         || target(one).is_some() && target(one) == target(other)
@@ -435,7 +436,8 @@ fn fail(
         | Goal::Restore { .. }
         | Goal::Move { .. }
         | Goal::Drain { .. }
-        | Goal::Rebalance { .. } | Goal::Deploy { .. } => {}
+        | Goal::Rebalance { .. }
+        | Goal::Deploy { .. } => {}
     }
     volume_copies::abort(draft, &operation.id.copy());
     conclude(draft, operation.clone(), Outcome::Failed(failure));

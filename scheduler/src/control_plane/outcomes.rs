@@ -15,9 +15,9 @@ use wharfie_model::deployment::{Deployment, DeploymentCause, DeploymentOutcome};
 use wharfie_model::rollout::RolloutPhase;
 use wharfie_model::service::Service;
 
-use super::history;
 use crate::reconcile::gate::wave;
 use crate::reconcile::slot;
+use crate::state::history;
 use crate::state::{Change, Draft, State};
 use crate::status;
 

@@ -1,5 +1,6 @@
 //! Tests container placement, and how containers move when nodes change.
 
+mod addresses;
 mod autoscale;
 mod backup_operations;
 mod backups;
@@ -21,10 +22,14 @@ mod older_containers;
 mod operations;
 mod outages;
 mod overlapping_commands;
+mod owners;
 mod pending_deployments;
+mod placement;
+mod progress;
 mod published_ports;
 mod quiesce;
 mod rebalance;
+mod restart_policies;
 mod restarts;
 mod rollouts;
 mod schedules;

@@ -27,13 +27,13 @@ use super::{
 };
 use crate::assignment::joined_containers;
 use crate::backups::failover;
-use crate::control_plane::history;
 use crate::operations;
 use crate::reconcile::fencing;
 use crate::reconcile::gate::{self, Gate, gate_of_task};
 use crate::reconcile::restart::{self, is_final};
 use crate::reconcile::{data, network_users, own_volumes, rolling_restart, rollout, slot};
 use crate::state::State;
+use crate::state::history;
 
 /// Returns all services and standalone containers, by stack and name. Containers outside any stack
 /// have an empty stack name.

@@ -159,7 +159,9 @@ impl Goal {
             Self::Rollback { snapshots, .. } => {
                 (snapshots.iter().map(|(name, local)| (name, &local.node))).collect()
             }
-            Self::Drain { .. } | Self::Backup(_) | Self::Rebalance { .. } | Self::Deploy { .. } => BTreeMap::new(),
+            Self::Drain { .. } | Self::Backup(_) | Self::Rebalance { .. } | Self::Deploy { .. } => {
+                BTreeMap::new()
+            }
         }
     }
 
@@ -192,7 +194,8 @@ impl Goal {
             | Self::Restore { .. }
             | Self::Rollback { .. }
             | Self::Backup(_)
-            | Self::Rebalance { .. } | Self::Deploy { .. } => None,
+            | Self::Rebalance { .. }
+            | Self::Deploy { .. } => None,
         }
     }
 
@@ -204,7 +207,8 @@ impl Goal {
             | Self::Restore { .. }
             | Self::Drain { .. }
             | Self::Backup(_)
-            | Self::Rebalance { .. } | Self::Deploy { .. } => None,
+            | Self::Rebalance { .. }
+            | Self::Deploy { .. } => None,
         }
     }
 }

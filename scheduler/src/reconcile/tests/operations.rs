@@ -35,7 +35,12 @@ pub(super) fn work_until(fleet: &mut Fleet, id: OperationId, is_there: impl Fn(&
         }
         fleet.settle();
         let event = match operations::next(&fleet.state, fleet.state.operation(id).unwrap(), true) {
-            Step::Prepare | Step::Stage | Step::Wait | Step::Settle | Step::Snapshot | Step::Done => continue,
+            Step::Prepare
+            | Step::Stage
+            | Step::Wait
+            | Step::Settle
+            | Step::Snapshot
+            | Step::Done => continue,
             Step::Stop => Event::Prepared([].into()),
             Step::Report(event) => event,
             Step::Transfer => Event::Transferred,
