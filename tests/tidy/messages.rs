@@ -26,7 +26,7 @@ const ALLOWED: [(&str, usize); 7] = [
     ("cli/crates/commands/src/commands/why.rs", 2),
     ("cli/crates/workflows/src/progress/status_diff.rs", 1),
     (
-        "scheduler/crates/reconciler/src/reconcile/rollout/slots.rs",
+        "scheduler/crates/reconciler/src/reconcile/rollout/failed_runs.rs",
         1,
     ),
 ];
