@@ -170,13 +170,14 @@ fn has_started(state: &State, container: &ContainerId) -> bool {
             // A copy that ends early leaves containers that are still stopping.
             TaskState::Running => task.desired == DesiredState::Running,
             TaskState::Complete | TaskState::Failed | TaskState::Rejected => true,
+            // A failover has left it on its lost node, so it never starts again.
+            TaskState::Orphaned => true,
             TaskState::New
             | TaskState::Pending
             | TaskState::Assigned
             | TaskState::Preparing
             | TaskState::Ready
             | TaskState::Starting
-            | TaskState::Shutdown
-            | TaskState::Orphaned => false,
+            | TaskState::Shutdown => false,
         })
 }
