@@ -57,7 +57,8 @@ fn a_stack_that_the_node_accepted_meanwhile_is_stopped() {
     stderr.read_to_string(&mut messages).unwrap();
     assert_eq!(up.wait().unwrap().code(), Some(130), "{messages}");
     let requests = node.requests();
-    let stop = requests.iter().find(|request| request.starts_with("POST"));
+    let is_stop = |request: &&String| request.starts_with("POST /x/stacks/shop/stop");
+    let stop = requests.iter().find(is_stop);
     let stop = stop.unwrap_or_else(|| panic!("no stop request: {requests:?} {messages}"));
     assert!(stop.contains(r#""services":["web"]"#), "{stop}");
 }

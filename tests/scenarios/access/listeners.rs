@@ -17,7 +17,7 @@ pub(super) const TUNNEL_SOURCE: &str = "network/src/wireguard/userspace.rs";
 /// Listens only while restic runs, so the scenario with a repository on a node probes it.
 pub(super) const REPOSITORY_SOURCE: &str = "api/src/node_repository/gateway.rs";
 /// Listens for seconds while `node add` checks the ports, and answers nothing.
-pub(super) const PORT_PROBE_SOURCE: &str = "commands/src/hosts/probe.rs";
+pub(super) const PORT_PROBE_SOURCE: &str = "workflows/src/hosts/probe.rs";
 /// Listens in a network namespace that has no other interface, for the one process that deploys a Git source.
 pub(super) const SANDBOX_SOURCE: &str = "api/src/source_sync/sandbox.rs";
 
