@@ -608,6 +608,8 @@ impl Args {
             .map(|container| &container.task)
             .collect();
         let wanted = converge::overtaken::WantedServices::default();
+        // With migrations and jobs, which may stop but not disappear.
+        let deployed = converge::overtaken::WantedServices::default();
         let accepted = converge::AcceptedDeployment {
             revision: deployment.revision,
             scope: &deployment.scope,
@@ -620,6 +622,7 @@ impl Args {
         };
         let has_reached = |stack: &StackStatus| {
             wanted.observe(deployment.wanted_services(stack));
+            deployed.observe(converge::overtaken::wanted(stack, &deployment.scope));
             let ignored = migrations.ignored(stack);
             let mut scope = deployment.scope.clone();
             scope.retain(|name| !ignored.contains(name));
@@ -660,7 +663,7 @@ impl Args {
         accepted.check_not_superseded(&status)?;
         wanted.check(&convergence, &deployment.wanted_services(&status), "up")?;
         if convergence == Convergence::Reached {
-            converge::overtaken::check_not_removed(&deployment.to_complete, &status)?;
+            converge::overtaken::check_not_removed(&deployed.into_names(), &status)?;
             // Without `--wait`, the command is done once the containers have started, as in Docker Compose.
             if goal == Goal::Healthy {
                 accepted.check_not_failed(&status)?;
