@@ -529,15 +529,8 @@ fn a_deployment_outlives_its_client_unless_it_is_interrupted() {
         up.args(["-f", file.to_str().unwrap(), "up", "-d"]);
         let mut up = up.spawn().unwrap();
         let is_pending = || {
-            let socket = host.path("run/wharfie.sock");
-            let request = format!(
-                "curl -sf --unix-socket {} http://node/x/stacks/app",
-                socket.display()
-            );
-            host.shell(&request)
-                .succeeds()
-                .stdout
-                .contains("has_pending_deployment")
+            let history = host.wharfie("-p app rollout history").succeeds();
+            history.stderr.contains("A deployment is waiting")
         };
         eventually("the deployment is pending", || {
             is_pending().then_some(()).ok_or(String::new())
@@ -549,8 +542,9 @@ fn a_deployment_outlives_its_client_unless_it_is_interrupted() {
         assert_eq!(is_pending(), signal == "KILL");
         cluster.speed_up(1);
         eventually("the deployment has ended", || {
+            let has_ended = !is_pending();
             let history = host.wharfie("-p app rollout history").succeeds().stdout;
-            (!is_pending() && !history.contains("in progress"))
+            (has_ended && !history.contains("in progress"))
                 .then_some(())
                 .ok_or(history)
         });

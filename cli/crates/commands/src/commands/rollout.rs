@@ -135,7 +135,15 @@ async fn history(context: &Context, format: ListFormat) -> CommandResult {
     let project = context.project_names()?.name;
     let client = context.client().await?;
     let rows: Vec<DeploymentSummary> = client.get(&stack_path(&project, "/deployments")).await?;
-    if rows.is_empty() {
+    let is_pending = converge::status(&client, &project)
+        .await?
+        .has_pending_deployment;
+    if is_pending {
+        output::note(
+            "A deployment is waiting for its images or snapshots. It is listed once it has been applied.",
+        );
+    }
+    if rows.is_empty() && !is_pending {
         let message = format!("no deployments found for project \"{project}\"");
         return Err(CliError::new(message).hint("Start it with `wharfie up -d`."));
     }
