@@ -34,7 +34,8 @@ pub fn check(
         if volume.node() != Some(to) {
             check_followers(state, name, to)?;
         }
-        if volume.copies.is_unused_on(to) && !overwrite {
+        // Only the node knows whether a user has deleted the files of a directory.
+        if volume.copies.is_unused_on(to) && !overwrite && !is_path(name) {
             return refuse(
                 format!(
                     "node {node} already has different data in {}",

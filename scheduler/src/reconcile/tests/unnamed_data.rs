@@ -198,14 +198,13 @@ fn a_directory_moves_with_all_that_mount_it_and_leaves_a_former_copy() {
         let kinds = Vec::from_iter(copies.iter().map(|(_, kind)| kind));
         assert_eq!(kinds, [CopyKind::Former, CopyKind::Primary], "{path}");
     }
-    let back = |overwrite| Goal::Move {
+    // The node refuses this if it still has the files.
+    let back = Goal::Move {
         sources: [("/shop/data".to_owned(), node("n2"))].into(),
         to: node("n1"),
-        overwrite,
+        overwrite: false,
     };
-    let refused = start(&mut fleet, back(false)).unwrap_err();
-    assert!(refused.hint().unwrap().contains("--overwrite"));
-    let id = start(&mut fleet, back(true)).unwrap();
+    let id = start(&mut fleet, back).unwrap();
     assert_eq!(complete(&mut fleet, id), Outcome::Succeeded);
     assert_eq!(fleet.shown(), "n1: db.1 log.1 z.1 | n2:");
 }
