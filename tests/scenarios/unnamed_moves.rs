@@ -113,4 +113,21 @@ fn a_directory_moves_and_no_other_files_are_lost() {
         .says("no stack has data");
     host.wharfie("-p app down -v").succeeds();
     assert_eq!(on(1, "cat PATH/log"), "v1\nv2\n");
+
+    // Only files are in the way, not the memory of them.
+    on(0, "rm -r PATH");
+    relocate("node0").succeeds();
+    relocate("node2 --overwrite").succeeds();
+
+    // After a loss, no container starts on an earlier copy unless it is adopted.
+    cluster.host(2).wharfie("leave --force").succeeds();
+    let discard = || host.wharfie(&format!("volume discard {path}"));
+    discard()
+        .fails_with(1)
+        .says("an earlier copy")
+        .says("node1");
+    for index in [0, 1] {
+        on(index, "rm -r PATH");
+    }
+    discard().succeeds();
 }

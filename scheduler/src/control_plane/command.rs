@@ -210,7 +210,7 @@ pub enum Command {
     DiscardData {
         /// As in [`Data::name`](wharfie_model::data::Data::name).
         name: String,
-        /// For a volume with a host device: the nodes that have it.
+        /// For a host path, or a volume with a host device: the nodes that have it.
         survey: Option<Survey>,
     },
     /// `volume adopt`: makes the files on a node the data of a volume or of a host path.

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use wharfie_model::backup::BackupStatus;
-use wharfie_model::copies::{CopyKind, Location};
+use wharfie_model::copies::CopyKind;
 use wharfie_model::data::Data;
 use wharfie_model::id::NodeId;
 use wharfie_model::node::NodeStatus;
@@ -57,6 +57,9 @@ pub(super) fn discard(
         let name = name.to_owned();
         return Err(CommandError::DataNotLost { name, lost: known });
     }
+    for data in &lost {
+        check_no_former_files(draft.state(), data, survey)?;
+    }
     for data in lost {
         match draft.state().volumes.get(name) {
             Some(volume) if matches!(data, Data::Volume { .. }) => {
@@ -78,6 +81,36 @@ pub(super) fn discard(
         }
     }
     Ok(Reply::Done)
+}
+
+/// Fails if a node still has files that a move has left at a lost path. Containers would start on them, as if nothing had
+/// been written since.
+fn check_no_former_files(
+    state: &State,
+    data: &Data,
+    survey: Option<&Survey>,
+) -> Result<(), CommandError> {
+    let (Data::HostPath { stack, path }, Some(survey)) = (data, survey) else {
+        return Ok(());
+    };
+    let copies = host_paths::copies(state, stack, path).filter(|copies| copies.is_lost());
+    let former = copies
+        .into_iter()
+        .flat_map(|copies| copies.nodes(CopyKind::is_unused));
+    let holders = former.filter(|node| survey.may_have_files(node, path));
+    let names = Vec::from_iter(holders.filter_map(|node| Some(state.nodes.get(node)?.name())));
+    if names.is_empty() {
+        return Ok(());
+    }
+    Err(CommandError::DataProtection {
+        problem: format!(
+            "an earlier copy of {path} is still on {}, and containers could start on it",
+            names.join(", ")
+        ),
+        remedy: format!(
+            "Use a copy with `wharfie volume adopt {path} NODE`. To start without data, delete the files there first."
+        ),
+    })
 }
 
 /// Adopts the files on a node as the data of a volume or of a host path.
@@ -227,7 +260,10 @@ fn adopt_path(draft: &mut Draft<'_>, path: &str, node: &NodeId) -> Result<(), Co
         return Err(not_adopted(path, "no stack has data at this path"));
     }
     for data in adopted {
-        records::set(draft, data, Some(Location::Node(node.clone())));
+        records::change(draft, data, |copies| {
+            copies.adopt(node);
+            copies.retire_own();
+        });
     }
     Ok(())
 }

@@ -39,7 +39,7 @@ use tokio::time::{Instant, sleep};
 use wharfie_api_types::x::host::{ContainerHooks, ReadRequest};
 use wharfie_api_types::x::volume::{AdoptRequest, DiscardRequest};
 use wharfie_archive::pack::ARCHIVE_END;
-use wharfie_model::data::Contents;
+use wharfie_model::data::{Contents, is_path};
 use wharfie_model::id::NodeId;
 use wharfie_model::node::NodeStatus;
 use wharfie_model::volume::Volume;
@@ -282,8 +282,9 @@ pub(super) async fn discard(
 ) -> ApiResult<Empty> {
     let DiscardRequest { name } = request.json().await?;
     let volume = context.state().volumes.get(&name).cloned();
-    let survey = match volume.as_ref().and_then(|volume| volume.spec.host_device()) {
-        Some(device) => Some(host_paths::survey_of(context, [device.to_owned()].into()).await),
+    let device = volume.as_ref().and_then(|volume| volume.spec.host_device());
+    let survey = match device.or(is_path(&name).then_some(&name)) {
+        Some(path) => Some(host_paths::survey_of(context, [path.to_owned()].into()).await),
         None => None,
     };
     context

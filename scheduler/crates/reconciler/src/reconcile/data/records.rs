@@ -55,7 +55,7 @@ pub(crate) fn change_volume(
 }
 
 /// Applies a transition to any data. A [`DataRecord`] exists only while it has something to say.
-pub(crate) fn change(draft: &mut Draft<'_>, data: Data, change: impl FnOnce(&mut Copies)) {
+pub fn change(draft: &mut Draft<'_>, data: Data, change: impl FnOnce(&mut Copies)) {
     if let Data::Volume { name } = &data {
         if let Some(volume) = draft.state().volumes.get(name).cloned() {
             change_volume(draft, &volume, change);
