@@ -259,14 +259,31 @@ pub(crate) fn observe(world: &mut World, before: &State, after: &State) {
 }
 
 /// Copies the volumes of a move to their new host. Returns `None` if that is not possible now.
-fn transfer(world: &World, state: &State, goal: &Goal) -> Option<()> {
-    if let Goal::Restore { .. } = goal {
-        return Some(());
+fn transfer(world: &mut World, state: &State, goal: &Goal) -> Option<()> {
+    if let Goal::Restore { volumes, .. } = goal {
+        return volumes.iter().try_for_each(|(name, restore)| {
+            install(world, state.volumes.get(name)?, &restore.node)
+        });
     }
     let Goal::Move { sources, to, .. } = goal else {
         unreachable!("no other goal that is drawn has a transfer");
     };
     (sources.iter()).try_for_each(|(name, from)| copy(world, state.volumes.get(name)?, from, to))
+}
+
+/// Puts a snapshot in place. A fault may have destroyed the volume since the restore began.
+fn install(world: &mut World, volume: &Volume, node: &NodeId) -> Option<()> {
+    let to = world.host_with(node)?;
+    if !world.can_call(world.leader()?, to) {
+        return None;
+    }
+    let last_write = world.ledger.restore(&volume.spec.name, to);
+    let mut files = world.hosts[to].node.machine.files();
+    files.ensure_volume(&volume.spec);
+    if let Some(content) = last_write {
+        files.write(&Place::of(&volume.spec.name), content);
+    }
+    Some(())
 }
 
 fn copy(world: &World, volume: &Volume, from: &NodeId, to: &NodeId) -> Option<()> {

@@ -173,6 +173,14 @@ impl Ledger {
         self.last_writes.remove(&key);
     }
 
+    /// Records that a host gets a snapshot with the last write to a volume. Returns that write.
+    pub(crate) fn restore(&mut self, volume: &str, host: usize) -> Option<u64> {
+        let key = Key::Named(Place::Volume(volume.to_owned()));
+        let write = self.last_writes.get_mut(&key)?;
+        (write.host, write.is_destroyed) = (host, false);
+        Some(write.number)
+    }
+
     /// Records that a fault has destroyed a volume. Its containers must still not start without it.
     pub(crate) fn destroy(&mut self, volume: &str, host: usize) {
         self.has_destroyed = true;
