@@ -83,7 +83,7 @@ pub(super) fn discard(
     Ok(Reply::Done)
 }
 
-/// Fails if a node still has files that a move has left at a lost path. Containers would start on them, as if nothing had
+/// Fails if a node still has files that a move has left at a path. Containers would start on them, as if nothing had
 /// been written since.
 fn check_no_former_files(
     state: &State,
@@ -93,7 +93,7 @@ fn check_no_former_files(
     let (Data::HostPath { stack, path }, Some(survey)) = (data, survey) else {
         return Ok(());
     };
-    let copies = host_paths::copies(state, stack, path).filter(|copies| copies.is_lost());
+    let copies = host_paths::copies(state, stack, path);
     let former = copies
         .into_iter()
         .flat_map(|copies| copies.nodes(CopyKind::is_unused));

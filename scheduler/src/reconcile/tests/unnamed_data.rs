@@ -210,6 +210,31 @@ fn a_directory_moves_with_all_that_mount_it_and_leaves_a_former_copy() {
 }
 
 #[test]
+fn no_deployment_starts_on_the_copy_that_a_move_has_left() {
+    let both = "n1:/shop/data n1:/shop/data/sub n2:/shop/data n2:/shop/data/sub";
+    let only_old = "n1:/shop/data";
+    for (stack, file, is_lost, files) in [
+        ("shop", "db v1 writes /shop/data/sub", false, both),
+        ("shop", "db v1 reads /shop/data", false, only_old),
+        ("other", "db v1 writes /shop/data", true, only_old),
+    ] {
+        let mut fleet = deployed("db v1 writes /shop/data");
+        relocate(&mut fleet, "/shop/data");
+        down(&mut fleet);
+        if is_lost {
+            fleet.down("n2");
+            let (node, force) = ("n2".to_owned(), Force::Yes);
+            fleet.command(Command::RemoveNode { node, force }).unwrap();
+        }
+        let refused = try_up(&mut fleet, stack, "/shop", file, files).unwrap_err();
+        assert!(
+            refused.to_string().contains("old copy"),
+            "{file}: {refused}"
+        );
+    }
+}
+
+#[test]
 fn a_directory_does_not_move_unless_it_is_plain_data_and_all_can_follow() {
     for (services, path, reason) in [
         ("db v1 writes /var/lib", "/var/lib", "belongs to its host"),

@@ -10,14 +10,14 @@
 //! 5. the nodes that have files there, preferring the deploying node.
 //!
 //! A deployment is rejected if its containers would start empty even though they had data on
-//! a node that is not the user's own host ([`HostPathError`]).
+//! a node that is not the user's own host, or could start on a copy that the data has left ([`HostPathError`]).
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use wharfie_model::content_template::is_template;
-use wharfie_model::copies::{Copies, Location};
+use wharfie_model::copies::{Copies, CopyKind, Location};
 use wharfie_model::data::Data;
 use wharfie_model::id::NodeId;
 use wharfie_model::service::ServiceSpec;
@@ -34,7 +34,7 @@ use crate::reconcile::place;
 use crate::state::specs::spec_of;
 use crate::state::{Draft, State};
 
-/// A deployment would replace data on another node with an empty directory.
+/// A deployment would replace data on another node with an empty directory, or with an old copy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum HostPathError {
     #[error("`{path}` no longer exists on node {node}, which had its data")]
@@ -45,6 +45,10 @@ pub enum HostPathError {
         former: String,
         node: String,
     },
+    #[error(
+        "containers could start on the old copy of `{directory}` on node {node}, which the data has left"
+    )]
+    OldCopy { directory: String, node: String },
 }
 
 impl HostPathError {
@@ -56,6 +60,9 @@ impl HostPathError {
             ),
             Self::LeftBehind { path, former, node } => format!(
                 "Run `wharfie down`, and move the files to {path} on {node}. To start without them, run `wharfie volume discard {former}` instead of moving them."
+            ),
+            Self::OldCopy { directory, node } => format!(
+                "Delete the old copy on {node}. To use it instead, run `wharfie volume adopt {directory} {node}`."
             ),
         }
     }
@@ -175,8 +182,11 @@ pub fn record(
             written.contains(path) || shared.is_stateful(path),
         );
         let location = match survey.filter(|survey| survey.paths.contains(path)) {
-            Some(survey) => match check(state, stack, path, is_stateful, survey) {
-                Ok(()) => locate(state, stack, path, is_stateful, survey),
+            Some(survey) => match check(state, stack, path, is_stateful, survey)
+                .map(|()| locate(state, stack, path, is_stateful, survey))
+                .and_then(|location| unless_old_copy(state, path, location, survey))
+            {
+                Ok(location) => location,
                 Err(error) if checked.contains(path) => return Err(error),
                 // The record stays for the deployment that starts this service.
                 Err(_) => continue,
@@ -265,6 +275,33 @@ fn check(
         let path = path_name;
         Err(HostPathError::LeftBehind { path, former, node })
     })
+}
+
+/// Refuses a location that includes a node which the data at this path has left, in any stack, and which still has files there.
+fn unless_old_copy(
+    state: &State,
+    path: &str,
+    location: Option<Location>,
+    survey: &Survey,
+) -> Result<Option<Location>, HostPathError> {
+    let is_possible = |node: &NodeId| match &location {
+        Some(Location::Node(home)) => home == node,
+        Some(Location::AnyOf(nodes)) => nodes.contains(node),
+        Some(Location::Lost(_)) => false,
+        None => true,
+    };
+    let mut around = recorded(state).filter(|(_, other, _)| Path::new(path).starts_with(other));
+    let old_copy = around.find_map(|(_, directory, copies)| {
+        let former = copies.nodes(CopyKind::is_unused);
+        let mut holders =
+            former.filter(|node| is_possible(node) && survey.may_have_files(node, path));
+        let node = holders.find_map(|node| state.nodes.get(node))?;
+        Some(HostPathError::OldCopy {
+            directory: directory.to_owned(),
+            node: node.name().to_owned(),
+        })
+    });
+    old_copy.map_or(Ok(location), Err)
 }
 
 /// Returns the location of a path after a deployment.
