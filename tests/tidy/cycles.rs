@@ -12,7 +12,7 @@ use petgraph::graph::DiGraph;
 use crate::imports::{Imports, Segments};
 use crate::{is_test, name, sources};
 
-/// The crates whose rules refer to each other, such as those of restarts, start order and placement.
+/// The crates whose rules refer to each other, such as the rules for restarts, start order and placement.
 const WITH_CYCLES: [&str; 2] = ["scheduler", "scheduler/crates/reconciler"];
 
 /// The most files in one cycle of those crates. No other crate has any cycle.

@@ -1,4 +1,5 @@
-//! Alerts for failed updates: one for each stack, until a later deployment has completed.
+//! Alerts for failed updates: one for each stack, until a later deployment has completed. A failure before the deployment
+//! was applied, such as a failed pull, lasts until the next one is applied.
 
 use std::collections::BTreeMap;
 

@@ -6,7 +6,7 @@
 //!
 //! The node loop plans these stops like any others, from its own copy of the assignment. It reports
 //! none of them, so no manager is needed and nothing is restarted in the meantime. When the node
-//! next starts, it reports the exits, and the leader treats them like those of a power failure.
+//! next starts, it reports the exits, and the leader treats them like exits in a power failure.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
