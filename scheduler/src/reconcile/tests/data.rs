@@ -22,6 +22,7 @@ use crate::control_plane::restore::{NewHost, restore};
 use crate::control_plane::tests::world::{rollback_of, stack};
 use crate::reconcile::data::survey::{HostPathError, Survey, paths_of};
 use crate::reconcile::data::{awaited, host_paths, loss, one_off_node, unmet_constraints};
+use crate::reconcile::joined::joined_containers;
 use crate::reconcile::slot;
 use crate::reconcile::volume_copies::left_behind;
 use crate::state::Change;
@@ -608,6 +609,26 @@ fn scaling_a_source_warns_the_borrowers_that_change_replicas() {
             warns
         );
     }
+}
+
+#[test]
+fn a_new_borrower_does_not_join_a_replica_that_is_being_scaled_away() {
+    let mut fleet = Fleet::new("n1");
+    fleet.up("db v1 x2\nweb v1 borrows db");
+    fleet.stop_time = Duration::from_secs(60);
+    fleet.up("db v1\nweb v1 x2 borrows db");
+    let state = &fleet.state;
+    let named = |name| slot::named(state, name).unwrap();
+    assert!(slot::is_live(named("shop-db-2")));
+    let (service, web) = (
+        state.service_named("shop", "web").unwrap(),
+        named("shop-web-2"),
+    );
+    let joined = joined_containers(state, service, &service.spec.container, web);
+    assert_eq!(
+        Vec::from_iter(joined.values()),
+        [&named("shop-db-1").container]
+    );
 }
 
 #[test]

@@ -115,7 +115,7 @@ pub fn changes_pairs(before: &State, after: &State, sharer: &Service, owner: &Se
 }
 
 /// Returns the owner's last task in the same slot, or otherwise in the first one. Tasks of a global
-/// service prefer the one on their own node.
+/// service prefer the one on their own node. A slot that is being scaled away counts only if there is no other.
 fn counterpart<'a>(
     state: &'a State,
     owner: &Service,
@@ -123,10 +123,11 @@ fn counterpart<'a>(
     node: Option<&NodeId>,
 ) -> Option<&'a Arc<Task>> {
     let slots = state.slots(&owner.id);
+    let by_number = || slots.get(&slot).into_iter().chain(slots.values());
     let task = node
         .and_then(|node| slots.values().find(|task| task.node.as_ref() == Some(node)))
-        .or_else(|| slots.get(&slot))
-        .or_else(|| slots.values().next())?;
+        .or_else(|| by_number().find(|task| slot::is_wanted(state, owner, task.slot)))
+        .or_else(|| by_number().next())?;
     slot::last(state, owner, task.slot).or(Some(task))
 }
 
