@@ -217,6 +217,12 @@ fn no_deployment_starts_on_the_copy_that_a_move_has_left() {
         ("shop", "db v1 writes /shop/data/sub", false, both),
         ("shop", "db v1 reads /shop/data", false, only_old),
         ("other", "db v1 writes /shop/data", true, only_old),
+        (
+            "other",
+            "all v1 reads /shop",
+            false,
+            "n1:/shop n1:/shop/data",
+        ),
     ] {
         let mut fleet = deployed("db v1 writes /shop/data");
         relocate(&mut fleet, "/shop/data");

@@ -68,12 +68,13 @@ impl HostPathError {
     }
 }
 
-/// Returns the paths to query: the paths that the stack mounts, and the paths that it has written
-/// to before.
+/// Returns the paths to query: the paths that the stack mounts, the paths that it has written
+/// to before, and those with an old copy.
 pub fn paths_of(state: &State, stack: &Stack) -> BTreeSet<String> {
     let services = stack.services.values();
     let mounts = services.flat_map(|service| possible_mounts(&stack.name, service));
-    let own = recorded(state).filter(|(owner, ..)| *owner == stack.name);
+    let own = recorded(state)
+        .filter(|(owner, _, copies)| *owner == stack.name || copies.any(CopyKind::is_unused));
     (mounts.map(|mount| mount.path))
         .chain(own.map(|(_, path, _)| path.to_owned()))
         .chain(devices::paths(state, stack).map(str::to_owned))
@@ -277,7 +278,8 @@ fn check(
     })
 }
 
-/// Refuses a location that includes a node which the data at this path has left, in any stack, and which still has files there.
+/// Refuses a location that includes a node which data at, around or below this path has left, in any stack, and which still
+/// has files there.
 fn unless_old_copy(
     state: &State,
     path: &str,
@@ -290,11 +292,13 @@ fn unless_old_copy(
         Some(Location::Lost(_)) => false,
         None => true,
     };
-    let mut around = recorded(state).filter(|(_, other, _)| Path::new(path).starts_with(other));
-    let old_copy = around.find_map(|(_, directory, copies)| {
+    let mut overlapping = recorded(state).filter(|(_, other, _)| overlaps(other, path));
+    let old_copy = overlapping.find_map(|(_, directory, copies)| {
+        // The containers see the inner one of the two.
+        let seen = std::cmp::max_by_key(path, directory, |path| path.len());
         let former = copies.nodes(CopyKind::is_unused);
         let mut holders =
-            former.filter(|node| is_possible(node) && survey.may_have_files(node, path));
+            former.filter(|node| is_possible(node) && survey.may_have_files(node, seen));
         let node = holders.find_map(|node| state.nodes.get(node))?;
         Some(HostPathError::OldCopy {
             directory: directory.to_owned(),
