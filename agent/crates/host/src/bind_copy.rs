@@ -87,8 +87,9 @@ pub(super) async fn differences(
         let differs = move || Ok(has_files(&own) && !is_same(&content, &own).unwrap_or(false));
         if blocking::<_, io::Error>(differs).await? {
             let host = nix::unistd::gethostname().map_err(io::Error::from)?;
+            // The files may be the only copy of what a container has written, so nobody is told to delete them.
             warnings.push(format!(
-                "{path} on {0} differs from the deployed content, and takes precedence there: update it, or remove it so that {0} gets a copy",
+                "{path} on {0} differs from the deployed content, and takes precedence there: to use the deployed content instead, rename it on {0}",
                 host.display()
             ));
         }
