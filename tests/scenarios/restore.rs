@@ -352,6 +352,10 @@ fn the_anonymous_volumes_of_a_host_that_has_joined_again_can_be_adopted() {
     first
         .wharfie("-p app why db")
         .says("volume adopt app-db-1 NODE");
+    first
+        .wharfie("volume adopt app-db-1 node2")
+        .fails_with(1)
+        .says("node node2 has no anonymous volumes of app-db-1");
     first.wharfie("volume adopt app-db-1 node1").succeeds();
     has_data(&cluster, 0, "db", "kept\n");
     first.wharfie("-p app down -v -t 0").succeeds();

@@ -545,6 +545,10 @@ described_endpoints! {
         Paths = POST "/x/host/paths",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,
             request: Json<Vec<String>>, response: Json<Listing>;
+        /// Lists the replicas whose anonymous volumes this host has.
+        AnonymousVolumes = GET "/x/host/anonymous-volumes",
+            state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,
+            request: Empty, response: Json<Vec<String>>;
         /// Reports why this host cannot use shared storage at the given paths.
         Storage = POST "/x/host/storage",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,

@@ -9,6 +9,7 @@
 //! For a backup, [`quiesce`] chooses whether they stop, are paused, or only run their commands.
 //! Moves, backups into the repository and their restores are [operations](super::operations).
 
+pub(super) mod adoption;
 mod ends;
 mod hooks;
 mod host;
@@ -37,9 +38,9 @@ use scheduler::reconcile::volume_copies;
 use scheduler::state::State;
 use tokio::time::{Instant, sleep};
 use wharfie_api_types::x::host::{ContainerHooks, ReadRequest};
-use wharfie_api_types::x::volume::{AdoptRequest, DiscardRequest};
+use wharfie_api_types::x::volume::DiscardRequest;
 use wharfie_archive::pack::ARCHIVE_END;
-use wharfie_model::data::{Contents, is_path};
+use wharfie_model::data::is_path;
 use wharfie_model::id::NodeId;
 use wharfie_model::node::NodeStatus;
 use wharfie_model::volume::Volume;
@@ -251,27 +252,6 @@ pub(super) async fn restore(
         return Err(error);
     }
     lease.finish().await?;
-    Ok(Empty)
-}
-
-/// `POST /x/volumes/adopt`
-pub(super) async fn adopt(
-    context: &Context,
-    mut request: JsonRequest<AdoptRequest>,
-) -> ApiResult<Empty> {
-    let AdoptRequest { name, node: wanted } = request.json().await?;
-    let node = node_id(context, &wanted)?;
-    let state = context.state();
-    let device = (state.volumes.get(&name)).and_then(|volume| volume.spec.host_device());
-    if let Some(path) = device.or(name.starts_with('/').then_some(&name)) {
-        let paths = BTreeSet::from([path.to_owned()]);
-        let found = host_paths::ask(context, &node, &paths).await?;
-        if found.get(path) != Some(&Contents::Files) {
-            let text = format!("node {wanted} has no files at {path}: copy them there first");
-            return Err(EngineError::Conflict(text));
-        }
-    }
-    context.command(Command::AdoptData { name, node }).await?;
     Ok(Empty)
 }
 
