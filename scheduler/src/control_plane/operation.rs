@@ -335,8 +335,10 @@ fn finish(draft: &mut Draft<'_>, mut operation: Operation) -> Result<(), Command
             by,
             ..
         } => {
+            // The stop removes containers that were only prepared, and those look like users of the data until they are gone.
+            volume_copy::check_finish(draft.state(), &copy)?;
             rollback::stop_held(draft, stack, &mut operation.services)?;
-            volume_copy::finish(draft, &copy, BTreeMap::new())?;
+            volume_copy::hand_over(draft, &copy, BTreeMap::new());
             outcome = rollback::finish(draft, stack, *deployment, by, &operation.services)?;
             // The earlier version starts afresh.
             operation.interrupted.clear();

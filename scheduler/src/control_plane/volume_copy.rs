@@ -100,21 +100,32 @@ pub(super) fn begin(
 pub(super) fn finish(
     draft: &mut Draft<'_>,
     id: &str,
-    mut snapshots: BTreeMap<String, String>,
+    snapshots: BTreeMap<String, String>,
 ) -> Result<(), CommandError> {
-    let members = volume_copies::members(draft.state(), id);
+    check_finish(draft.state(), id)?;
+    hand_over(draft, id, snapshots);
+    Ok(())
+}
+
+/// Checks that no container has used the data of a copy, and that none would leave data behind.
+pub(super) fn check_finish(state: &State, id: &str) -> Result<(), CommandError> {
+    let members = volume_copies::members(state, id);
     let names = Vec::from_iter(members.iter().map(|member| member.spec.name.clone()));
     for volume in &members {
-        check_unused(draft.state(), &volume.spec.name)?;
-        check_anonymous_volumes(draft.state(), volume, &names)?;
+        check_unused(state, &volume.spec.name)?;
+        check_anonymous_volumes(state, volume, &names)?;
     }
-    for member in members {
+    Ok(())
+}
+
+/// The rest of [`finish`], after [`check_finish`].
+pub(super) fn hand_over(draft: &mut Draft<'_>, id: &str, mut snapshots: BTreeMap<String, String>) {
+    for member in volume_copies::members(draft.state(), id) {
         // Moving a container records its addresses in each of its volumes.
         let current = draft.state().volumes.get(&member.spec.name).cloned();
         let snapshot = snapshots.remove(&member.spec.name);
         volume_copies::finish(draft, &current.unwrap_or(member), snapshot);
     }
-    Ok(())
 }
 
 /// Checks that a copy can begin, apart from the [`disruption`] budget. `to` is the node that gets the data.

@@ -206,6 +206,23 @@ fn containers_run_until_the_data_is_prepared_and_stay_held_however_long_it_takes
 }
 
 #[test]
+fn a_successor_that_is_only_prepared_does_not_stall_a_rollback() {
+    let mut fleet = updated();
+    deploy(&mut fleet, "db v2 volume data\nweb v3 needs db:started").unwrap();
+    fleet.decide();
+    let goal = rollback(&fleet);
+    let id = start(&mut fleet, goal).unwrap();
+    let event = Event::Prepared([].into());
+    fleet
+        .command(Command::AdvanceOperation { id, event })
+        .unwrap();
+    work_until(&mut fleet, id, |stage| *stage == Stage::Transferring);
+    assert_eq!(fleet.task("v3").status.state, TaskState::Ready);
+    assert_eq!(complete(&mut fleet, id), Outcome::Succeeded);
+    assert_eq!(serving(&fleet), "1:v2, 1:v2");
+}
+
+#[test]
 fn an_operation_is_canceled_unless_it_is_replacing_data() {
     for goal in goals(&updated()) {
         for at in ACTIVE {
