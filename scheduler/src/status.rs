@@ -6,6 +6,7 @@
 mod build;
 mod canary;
 mod rollout;
+mod stuck;
 mod unreachable;
 
 use std::collections::BTreeMap;
@@ -22,6 +23,8 @@ pub(crate) use build::failure;
 pub use build::{all, of};
 pub use canary::AnalysisStatus;
 pub use rollout::RolloutStatus;
+pub use stuck::MAX_RESTARTS;
+pub(crate) use stuck::obstacle;
 pub use unreachable::unreachable_peers;
 
 /// The status of a stack. A stack that does not exist has no services, networks and volumes.

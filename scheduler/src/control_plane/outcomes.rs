@@ -2,18 +2,22 @@
 //!
 //! ```text
 //! InProgress ─┬─ the updates of its services have finished ─► Completed
-//!      ▲      ├─ one of them has failed, or was paused ─────► Failed │ Canceled
+//!      ▲      ├─ one of them has failed, or is stuck ───────► Failed
+//!      │      ├─ a user has paused or stopped one of them ──► Canceled
 //!      │      └─ a later deployment changes one of them ────► Superseded (see `history`)
-//!      └── a stack's last deployment is resumed, or its containers recover
+//!      └── it is resumed, or its containers recover, before a later deployment changes them
 //! ```
 //!
-//! Whether a service has failed is decided by its [status](status::failure), which commands wait for and `ps` shows.
+//! Whether a service has [failed](status::failure) or is [stuck](status::obstacle) is decided by its status, which commands
+//! wait for and `ps` shows.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use wharfie_model::deployment::{Deployment, DeploymentCause, DeploymentOutcome};
 use wharfie_model::rollout::RolloutPhase;
 use wharfie_model::service::Service;
+use wharfie_model::task::DesiredState;
 
 use crate::reconcile::gate::wave;
 use crate::reconcile::slot;
@@ -46,20 +50,29 @@ pub(crate) fn store(draft: &mut Draft<'_>) {
     }
 }
 
-/// Returns the changes to a stack's outcomes. Only its last deployment can change again after it has ended.
+/// Returns the changes to a stack's outcomes.
 fn updates(state: &State, stack: &str) -> Vec<Change> {
-    let mut deployments = history::deployments(state, stack).peekable();
-    let mut changes = Vec::new();
-    while let Some(deployment) = deployments.next() {
-        if deployment.outcome == DeploymentOutcome::InProgress || deployments.peek().is_none() {
-            let outcome = of_deployment(state, deployment);
-            if outcome != deployment.outcome {
-                let key = Deployment::key(stack, deployment.number);
-                changes.push(Change::SetDeploymentOutcome(key, outcome));
-            }
+    let all = Vec::from_iter(history::deployments(state, stack).map(Arc::as_ref));
+    let changes = all.iter().enumerate().filter_map(|(index, deployment)| {
+        let outcome =
+            is_open(deployment, &all[index + 1..]).then(|| of_deployment(state, deployment))?;
+        let key = || Deployment::key(stack, deployment.number);
+        (outcome != deployment.outcome).then(|| Change::SetDeploymentOutcome(key(), outcome))
+    });
+    changes.collect()
+}
+
+/// Returns whether the outcome of a deployment can still change.
+fn is_open(deployment: &Deployment, later: &[&Deployment]) -> bool {
+    match deployment.outcome {
+        DeploymentOutcome::InProgress => true,
+        DeploymentOutcome::Completed => later.is_empty(),
+        DeploymentOutcome::Superseded(_) => false,
+        DeploymentOutcome::Failed(_) | DeploymentOutcome::Canceled(_) => {
+            let mut changed = later.iter().flat_map(|later| later.affected());
+            !changed.any(|name| deployment.awaited().any(|own| own == name))
         }
     }
-    changes
 }
 
 fn of_deployment(state: &State, deployment: &Deployment) -> DeploymentOutcome {
@@ -84,14 +97,11 @@ fn of_deployment(state: &State, deployment: &Deployment) -> DeploymentOutcome {
 fn of_service(state: &State, deployment: &Deployment, service: &Service) -> DeploymentOutcome {
     let (name, rollout) = (&service.spec.name, &service.rollout);
     let is_rollback = deployment.cause != DeploymentCause::Up;
-    let unless_failed = |outcome| match status::failure(state, service) {
-        Some(reason) => DeploymentOutcome::Failed(format!("{name}: {reason}")),
-        None => outcome,
-    };
+    let failed = |reason| DeploymentOutcome::Failed(format!("{name}: {reason}"));
     match rollout.phase {
         // A step's rollout completes at once, and its service may have no container that waits for it.
         RolloutPhase::Completed if !is_rollback && service.spec.pre_start_of.is_some() => {
-            unless_failed(DeploymentOutcome::Completed)
+            status::failure(state, service).map_or(DeploymentOutcome::Completed, failed)
         }
         RolloutPhase::Completed => DeploymentOutcome::Completed,
         // The rollback is what the user asked for, or an earlier deployment has caused it.
@@ -112,9 +122,21 @@ fn of_service(state: &State, deployment: &Deployment, service: &Service) -> Depl
         {
             DeploymentOutcome::Completed
         }
+        RolloutPhase::Deploying | RolloutPhase::Updating if is_stopped(state, service) => {
+            DeploymentOutcome::Canceled(format!("{name}: it was stopped before it was deployed"))
+        }
         RolloutPhase::Deploying
         | RolloutPhase::Updating
         | RolloutPhase::Canary
-        | RolloutPhase::RollingBack => unless_failed(DeploymentOutcome::InProgress),
+        | RolloutPhase::RollingBack => status::failure(state, service)
+            .or_else(|| status::obstacle(state, service))
+            .map_or(DeploymentOutcome::InProgress, failed),
     }
+}
+
+/// Returns whether a user has stopped the whole service. Containers that were only created are still waiting for `start`.
+fn is_stopped(state: &State, service: &Service) -> bool {
+    state.has_stopped_slots(&service.id)
+        && slot::active(state, service).is_empty()
+        && slot::last_tasks(state, service).all(|task| task.desired != DesiredState::Ready)
 }

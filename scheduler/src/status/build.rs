@@ -204,7 +204,7 @@ fn standalone_services<'a>(state: &'a State, stack: &'a str) -> impl Iterator<It
         .filter(move |service| service.is_standalone() && service.stack.as_deref() == Some(stack))
 }
 
-fn service_status(state: &State, service: &Service) -> ServiceStatus {
+pub(super) fn service_status(state: &State, service: &Service) -> ServiceStatus {
     let worst = evaluate(state, service);
     ServiceStatus {
         wanted: u32::try_from(slot::active(state, service).len()).unwrap_or(u32::MAX),

@@ -149,24 +149,7 @@ fn unplaced_timeout(stack: &StackStatus) -> Duration {
 /// changing and could free capacity. Limited to `scope` and the dependencies that it waits for,
 /// unless it is empty.
 fn unplaced_services(stack: &StackStatus, scope: &[String]) -> Vec<String> {
-    let is_unplaced = |service: &ServiceStatus| {
-        wanted_containers(service).any(|container| {
-            container.is_unplaced()
-                && !container.is_suspended
-                && service.phase == ServicePhase::Progressing
-                || container.waits_for_node.is_some()
-        }) || service
-            .containers
-            .iter()
-            // A `run` container is assigned to a node before that node has capacity for it.
-            .any(|container| container.one_off && container.state == TaskState::Pending)
-    };
-    let is_changing = |service: &ServiceStatus| match service.phase {
-        ServicePhase::Progressing => !is_unplaced(service),
-        ServicePhase::Removing => true,
-        ServicePhase::Waiting | ServicePhase::Settled | ServicePhase::Failed => false,
-    };
-    if stack.services.iter().any(is_changing) {
+    if stack.services.iter().any(ServiceStatus::may_make_room) {
         return Vec::new();
     }
     let waiting: Vec<String> = (stack.services.iter())
@@ -183,7 +166,7 @@ fn unplaced_services(stack: &StackStatus, scope: &[String]) -> Vec<String> {
         .services
         .iter()
         .filter(|service| is_in_scope(&service.name))
-        .filter(|service| is_unplaced(service))
+        .filter(|service| service.unplaced().is_some())
         .map(|service| service.name.clone())
         .collect()
 }

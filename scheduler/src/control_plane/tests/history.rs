@@ -218,6 +218,63 @@ fn a_first_deployment_fails_if_its_container_cannot_start() {
 }
 
 #[test]
+fn a_deployment_that_no_command_would_wait_for_has_failed() {
+    for (file, fate, reason) in [
+        (
+            "web v1 on node.labels.zone==a",
+            Fate::Run,
+            "no node can run",
+        ),
+        (
+            "web v1 checked",
+            Fate::Health(HealthStatus::Unhealthy),
+            "is unhealthy",
+        ),
+    ] {
+        let mut world = World::new();
+        world.fate("web", fate);
+        world.up(file).unwrap();
+        world.settle();
+        let shown = &shown(&world)[0];
+        assert!(
+            shown.contains("Failed") && shown.contains(reason),
+            "{shown}"
+        );
+    }
+}
+
+#[test]
+fn a_stopped_deployment_is_canceled_until_it_is_started_again() {
+    let mut world = World::new();
+    world.fate("web", Fate::Health(HealthStatus::Starting));
+    world.up("web v1 checked").unwrap();
+    world.settle();
+    let (stack, services) = (|| "shop".to_owned(), || vec!["web".to_owned()]);
+    let stop = Command::StopServices {
+        stack: stack(),
+        services: services(),
+        grace_seconds: None,
+    };
+    world.command(stop).unwrap();
+    // A deployment of another service does not settle it.
+    let only_db = DeployOptions {
+        services: vec!["db".into()],
+        ..DeployOptions::default()
+    };
+    world.up_with("web v1 checked\ndb v1", only_db).unwrap();
+    world.finish_update();
+    assert!(shown(&world)[0].contains("Canceled"), "{:?}", shown(&world));
+    world.fate("web", Fate::Health(HealthStatus::Healthy));
+    let start = Command::StartServices {
+        stack: stack(),
+        services: services(),
+    };
+    world.command(start).unwrap();
+    world.finish_update();
+    assert_eq!(shown(&world), ["1 web: Completed", "2 db: Completed"]);
+}
+
+#[test]
 fn a_deployment_knows_the_revision_that_its_command_is_told() {
     let mut world = deployed(&["web v1"]);
     let before = world.plane.state().version;

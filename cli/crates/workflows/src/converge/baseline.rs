@@ -15,16 +15,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use scheduler::status::{ContainerStatus, ServicePhase, ServiceStatus, StackStatus};
+use scheduler::status::{ContainerStatus, MAX_RESTARTS, ServicePhase, ServiceStatus, StackStatus};
 use wharfie_model::id::{ContainerId, TaskId};
 use wharfie_model::reason::ReasonCode;
 use wharfie_model::rollout::RolloutPhase;
 use wharfie_model::task::{DesiredState, HealthStatus, TaskState};
 use wharfie_model::time::Timestamp;
-
-/// Number of restarts after which a container counts as failed. With backoff, this many restarts
-/// take several seconds, which is enough for a program that merely started before its dependencies.
-const MAX_RESTARTS: u32 = 5;
 
 /// Longest restart delay that a command waits for. A longer `restart_policy.delay` means that the
 /// program is repeated on purpose.
