@@ -14,10 +14,13 @@ use wharfie_model::backup::{
 };
 use wharfie_model::cluster::Secret;
 use wharfie_model::id::NodeId;
-use wharfie_model::operation::{Failure, Goal, Operation, OperationId, Stage, VolumeRestore};
+use wharfie_model::operation::{
+    Failure, Goal, Operation, OperationId, Outcome, Stage, VolumeRestore,
+};
 use wharfie_model::volume::Volume;
 
 use crate::commands::{self, node};
+use crate::data_rollbacks;
 use crate::machine::{EMPTY, Place};
 use crate::project::is_global_volume;
 use crate::sabotage::Sabotage;
@@ -33,6 +36,8 @@ pub(crate) struct Copies {
     /// When each backup was first seen, or `None` once it has been ended.
     backups: BTreeMap<String, Option<u64>>,
     workers: BTreeMap<OperationId, Worker>,
+    /// The number of operations of each kind that have succeeded.
+    pub(crate) succeeded: BTreeMap<&'static str, u64>,
 }
 
 /// What a leader knows about an operation besides its row.
@@ -157,17 +162,18 @@ fn restore(state: &State, volume: &Volume) -> Option<Goal> {
 }
 
 /// Takes the next step of each backup and each operation that is in progress.
-pub(crate) fn advance(world: &mut World) {
+pub(crate) fn advance(world: &mut World) -> Result<(), String> {
     let state = world.committed.clone();
     for volume in state.volumes.values() {
         end_backup(world, &state, volume);
     }
     for operation in state.operations.iter() {
-        if let Some(event) = work(world, &state, operation) {
+        if let Some(event) = work(world, &state, operation)? {
             let id = operation.id;
             world.send_command(Command::AdvanceOperation { id, event }.into());
         }
     }
+    Ok(())
 }
 
 fn end_backup(world: &mut World, state: &State, volume: &Volume) {
@@ -191,8 +197,10 @@ fn end_backup(world: &mut World, state: &State, volume: &Volume) {
 }
 
 /// Takes one step as the current leader, which knows nothing of its predecessor's work.
-fn work(world: &mut World, state: &State, operation: &Operation) -> Option<Event> {
-    let (leader, now) = (world.leader()?, world.now);
+fn work(world: &mut World, state: &State, operation: &Operation) -> Result<Option<Event>, String> {
+    let (Some(leader), now) = (world.leader(), world.now) else {
+        return Ok(None);
+    };
     let position = (operation.stage.clone(), operation.drain.moves.len());
     let mut worker = match world.copies.workers.remove(&operation.id) {
         Some(worker) if worker.leader == leader && worker.position == position => worker,
@@ -205,7 +213,7 @@ fn work(world: &mut World, state: &State, operation: &Operation) -> Option<Event
         },
     };
     let event = match operations::next(state, operation, worker.is_prepared) {
-        Step::Done => return None,
+        Step::Done => return Ok(None),
         _ if worker.reported_at.is_some_and(|at| now < at + SECOND) => None,
         Step::Resume => Some(Event::Resumed),
         // Its moves have deadlines of their own.
@@ -221,10 +229,10 @@ fn work(world: &mut World, state: &State, operation: &Operation) -> Option<Event
         }
         // Other commands and faults come in between.
         Step::Stage if now < worker.since + operation.id.0 % 4 * SECOND / 2 => None,
-        Step::Stage => Some(Event::Staged {
-            snapshots: BTreeMap::new(),
-            warnings: Vec::new(),
-        }),
+        Step::Stage => operation
+            .goal
+            .pending_deployment()
+            .and_then(|request| data_rollbacks::stage(world, state, request)),
         Step::Wait | Step::Settle => None,
         Step::Snapshot if now < worker.since + UPLOAD_TIME => None,
         Step::Snapshot => Some(Event::BackedUp(Snapshot {
@@ -234,15 +242,33 @@ fn work(world: &mut World, state: &State, operation: &Operation) -> Option<Event
         })),
         Step::Stop => Some(Event::Prepared(BTreeMap::new())),
         Step::Report(event) => Some(event),
-        Step::Transfer => transfer(world, state, &operation.goal).map(|()| Event::Transferred),
+        Step::Transfer => transfer(world, state, &operation.goal)?.then_some(Event::Transferred),
     };
     worker.reported_at = event.as_ref().map(|_| now).or(worker.reported_at);
     world.copies.workers.insert(operation.id, worker);
-    event
+    Ok(event)
 }
 
-/// Tells the ledger about the moves that have finished between two committed states.
+/// Counts the operations, and tells the ledger about the moves, that have finished between two committed states.
 pub(crate) fn observe(world: &mut World, before: &State, after: &State) {
+    // A rollback that is repeated gets a new worker.
+    let is_under_way =
+        |id: &OperationId| after.operation(*id).is_some_and(|row| row.is_under_way());
+    world.copies.workers.retain(|id, _| is_under_way(id));
+    let has_succeeded = |row: &&Arc<Operation>| row.stage == Stage::Ended(Outcome::Succeeded);
+    for operation in after.operations.iter().filter(has_succeeded) {
+        if before
+            .operation(operation.id)
+            .filter(has_succeeded)
+            .is_none()
+        {
+            *world
+                .copies
+                .succeeded
+                .entry(kind(&operation.goal))
+                .or_default() += 1;
+        }
+    }
     for (name, volume) in after.volumes.iter() {
         let copy = before.volumes.get(name).and_then(|old| old.copy.as_ref());
         let target = copy.and_then(|copy| copy.to.as_ref());
@@ -258,25 +284,38 @@ pub(crate) fn observe(world: &mut World, before: &State, after: &State) {
     }
 }
 
-/// Copies the volumes of a move to their new host. Returns `None` if that is not possible now.
-fn transfer(world: &mut World, state: &State, goal: &Goal) -> Option<()> {
-    if let Goal::Restore { volumes, .. } = goal {
-        return volumes.iter().try_for_each(|(name, restore)| {
-            install(world, state.volumes.get(name)?, &restore.node)
-        });
+fn kind(goal: &Goal) -> &'static str {
+    match goal {
+        Goal::Deploy { .. } => "deployment",
+        Goal::Move { .. } => "move",
+        Goal::Restore { .. } => "restore",
+        Goal::Backup(_) => "backup",
+        Goal::Rebalance { .. } => "rebalance",
+        Goal::Rollback { .. } => "rollback",
+        Goal::Drain { .. } => "drain",
     }
-    let Goal::Move { sources, to, .. } = goal else {
-        unreachable!("no other goal that is drawn has a transfer");
+}
+
+/// Puts the data of an operation in place. Returns false if that is not possible now.
+fn transfer(world: &mut World, state: &State, goal: &Goal) -> Result<bool, String> {
+    let done = match goal {
+        Goal::Move { sources, to, .. } => sources
+            .iter()
+            .try_for_each(|(name, from)| copy(world, state.volumes.get(name)?, from, to)),
+        Goal::Restore { volumes, .. } => volumes.iter().try_for_each(|(name, restore)| {
+            install(world, state.volumes.get(name)?, &restore.node)
+        }),
+        Goal::Rollback { snapshots, .. } => return data_rollbacks::restore(world, snapshots),
+        Goal::Deploy { .. } | Goal::Backup(_) | Goal::Rebalance { .. } | Goal::Drain { .. } => {
+            unreachable!("{goal} has no transfer")
+        }
     };
-    (sources.iter()).try_for_each(|(name, from)| copy(world, state.volumes.get(name)?, from, to))
+    Ok(done.is_some())
 }
 
 /// Puts a snapshot in place. A fault may have destroyed the volume since the restore began.
 fn install(world: &mut World, volume: &Volume, node: &NodeId) -> Option<()> {
-    let to = world.host_with(node)?;
-    if !world.can_call(world.leader()?, to) {
-        return None;
-    }
+    let to = world.reachable_host(node)?;
     let last_write = world.ledger.restore(&volume.spec.name, to);
     let mut files = world.hosts[to].node.machine.files();
     files.ensure_volume(&volume.spec);

@@ -12,7 +12,7 @@
 //!
 //! | data | given up by |
 //! |---|---|
-//! | named volume | `down --volumes`, `volume discard` |
+//! | named volume | `down --volumes`, `volume discard`, and `rollback --with-data` since the snapshot |
 //! | bind mount | `volume discard` |
 //! | anonymous volume | the removal of the service or the slot, `--renew-anon-volumes`, `volume discard` |
 //!
@@ -179,6 +179,14 @@ impl Ledger {
         let write = self.last_writes.get_mut(&key)?;
         (write.host, write.is_destroyed) = (host, false);
         Some(write.number)
+    }
+
+    /// Records that a volume has gone back to an earlier write.
+    pub(crate) fn roll_back(&mut self, volume: &str, content: u64) {
+        let key = Key::Named(Place::Volume(volume.to_owned()));
+        if let Some(write) = self.last_writes.get_mut(&key) {
+            write.number = content;
+        }
     }
 
     /// Records that a fault has destroyed a volume. Its containers must still not start without it.

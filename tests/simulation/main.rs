@@ -15,6 +15,7 @@
 //! |---|---|
 //! | `invariants.rs` | The replicated state, and that confirmed commands take effect once. |
 //! | `data.rs` | Containers find their data, and a slot has one writer. |
+//! | `data_rollbacks.rs` | Neither version of a rollback runs on the other's data. |
 //! | `addresses.rs` | An address that a client holds keeps leading to its service. |
 //! | `update_availability.rs`, `balancers.rs` | Updates stop only containers that nobody needs. |
 //! | `world/leases.rs` | A writer with a lease never runs twice, with long faults and drifting clocks. |
@@ -31,6 +32,7 @@ mod commands;
 mod convergence;
 mod copies;
 mod data;
+mod data_rollbacks;
 mod faults;
 mod invariants;
 mod machine;
@@ -77,10 +79,11 @@ fn run(seed: u64, sabotage: Option<Sabotage>) -> Result<Summary, String> {
 #[test]
 fn all_invariants_hold_under_faults() {
     let mut total = Summary::default();
-    soak::run("simulation", SLICE, |seed| {
+    let failed = soak::failures("simulation", SLICE, |seed| {
         run(seed, None).map(|summary| total.add(summary))
     });
     soak::report(&format!("simulation: {total:?}"));
+    assert!(failed.is_empty(), "seeds {failed:?} failed");
 }
 
 #[test]
@@ -155,6 +158,11 @@ fn detects_a_container_that_starts_without_its_lost_data() {
 #[test]
 fn detects_a_container_that_starts_on_stale_data() {
     check_detected(Sabotage::CopyIncompletely, 10, "stale data");
+}
+
+#[test]
+fn detects_a_rollback_that_keeps_the_newer_data() {
+    check_detected(Sabotage::KeepDataInRollback, 0, "stale data");
 }
 
 #[test]

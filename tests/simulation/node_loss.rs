@@ -107,7 +107,8 @@ pub(crate) fn deploy_valid_stack(world: &mut World) -> bool {
     let is_deploying = operations::pending_deployments(&world.committed, STACK)
         .next()
         .is_some();
-    if !world.is_idle() || !are_ready || is_deploying {
+    let is_rolling_back = operations::on_stack(&world.committed, STACK).is_some();
+    if !world.is_idle() || !are_ready || is_deploying || is_rolling_back {
         return false;
     }
     let inactive =
@@ -156,7 +157,8 @@ fn is_paused_by_fault(state: &State, service: &Service) -> bool {
 
 /// Removes lost nodes from the cluster one by one, and discards their data.
 pub(crate) fn remove_lost_nodes(world: &mut World) -> Result<(), String> {
-    if !world.is_idle() {
+    // The leader would refuse to discard data that a rollback is replacing.
+    if !world.is_idle() || operations::on_stack(&world.committed, STACK).is_some() {
         return Ok(());
     }
     let state = &world.committed;

@@ -24,6 +24,8 @@ pub(crate) enum Sabotage {
     RecreateLostVolumes,
     /// A move misses the last write.
     CopyIncompletely,
+    /// `rollback --with-data` leaves the data as it is.
+    KeepDataInRollback,
     /// `down` always deletes the volumes.
     AlwaysDeleteVolumes,
     /// Updates start the new container first, even if both write to the same place.

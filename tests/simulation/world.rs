@@ -33,6 +33,7 @@ use crate::balancers::DrainChecker;
 use crate::commands::{self, ClientCommand, node};
 use crate::copies::Copies;
 use crate::data::Ledger;
+use crate::data_rollbacks::{self, DataRollbacks};
 use crate::faults::{self, Fault};
 use crate::invariants::InvariantChecker;
 use crate::manager::{Disk, Manager};
@@ -219,6 +220,7 @@ pub(crate) struct World {
     pub(crate) ledger: Ledger,
     pub(crate) clients: Clients,
     pub(crate) copies: Copies,
+    pub(crate) data_rollbacks: DataRollbacks,
     pub(crate) trace: VecDeque<String>,
     pub(crate) events: usize,
     pub(crate) faults: u64,
@@ -232,10 +234,12 @@ pub(crate) struct World {
     pulls_images: bool,
     /// Whether backups, restores, moves and rebalancings overlap. It is not drawn either.
     uses_repository: bool,
+    /// Whether updates take snapshots, and users roll back with the data. It is not drawn either.
+    rolls_back_data: bool,
 }
 
 /// The statistics of a run.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Summary {
     pub(crate) events: usize,
     pub(crate) faults: u64,
@@ -247,6 +251,8 @@ pub(crate) struct Summary {
     pub(crate) data_found: u64,
     /// How often a held address has led to the right container.
     pub(crate) connections: u64,
+    /// The number of operations of each kind that have succeeded.
+    pub(crate) operations: BTreeMap<&'static str, u64>,
 }
 
 impl Summary {
@@ -259,6 +265,9 @@ impl Summary {
         self.snapshots_sent += other.snapshots_sent;
         self.data_found += other.data_found;
         self.connections += other.connections;
+        for (kind, count) in other.operations {
+            *self.operations.entry(kind).or_default() += count;
+        }
     }
 }
 
@@ -289,7 +298,8 @@ impl World {
             heartbeats_sent: 0,
             rebalances: seed % 8 == 2,
             pulls_images: matches!(seed % 8, 5 | 6),
-            uses_repository: matches!(seed % 8, 3 | 5),
+            uses_repository: matches!(seed % 8, 3 | 5) || seed % 32 == 31,
+            rolls_back_data: seed % 8 == 7 || sabotage == Some(Sabotage::KeepDataInRollback),
             newest_heartbeats: BTreeMap::new(),
             now: 0,
             sequence: 0,
@@ -318,6 +328,7 @@ impl World {
             ledger: Ledger::default(),
             clients: Clients::default(),
             copies: Copies::default(),
+            data_rollbacks: DataRollbacks::default(),
             trace: VecDeque::new(),
             events: 0,
             faults: 0,
@@ -384,6 +395,11 @@ impl World {
         loop {
             self.run_until(self.now + SECOND / 2)?;
             self.promote_demoted();
+            if self.is_idle()
+                && let Some(command) = data_rollbacks::resolve_stall(self)
+            {
+                self.send_command(command.into());
+            }
             node_loss::remove_lost_nodes(self)?;
             is_valid = is_valid && !node_loss::has_failed_deployment(self)
                 || node_loss::deploy_valid_stack(self);
@@ -407,6 +423,7 @@ impl World {
             snapshots_sent: self.snapshots_sent,
             data_found: self.ledger.finds,
             connections: self.clients.connections,
+            operations: self.copies.succeeded.clone(),
         })
     }
 
@@ -533,6 +550,7 @@ impl World {
             Some(violation) => Err(violation),
             None => self.ledger.check(host, machine),
         };
+        let result = result.and_then(|()| data_rollbacks::check(self, host));
         result.map_err(|fault| format!("host {host}: {fault}"))
     }
 

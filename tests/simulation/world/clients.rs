@@ -6,7 +6,7 @@ use scheduler::state::RequestId;
 use super::{Event, MILLI, Outcome, Packet, PendingCommand, SECOND, World};
 use crate::commands::{self, ClientCommand};
 use crate::sabotage::Sabotage;
-use crate::{copies, node_loss};
+use crate::{copies, data_rollbacks, node_loss};
 
 impl World {
     pub(crate) fn send_command(&mut self, command: ClientCommand) {
@@ -48,7 +48,10 @@ impl World {
         }
         let number = self.last_command + 1;
         let is_copy = self.project.choices.uses("copies") && self.random.happens(250);
-        let mut command = match is_copy.then(|| copies::begin(self, number)).flatten() {
+        let is_rollback = self.rolls_back_data && self.random.happens(600);
+        let rollback = is_rollback.then(|| data_rollbacks::draw(self)).flatten();
+        let copy = rollback.or_else(|| is_copy.then(|| copies::begin(self, number)).flatten());
+        let mut command = match copy {
             Some(copy) => copy.into(),
             None if self.uses_repository && self.random.happens(500) => {
                 copies::overlap(self, number).into()
@@ -60,6 +63,9 @@ impl World {
         };
         if self.pulls_images {
             commands::pin_images(&mut command.command, number);
+        }
+        if self.rolls_back_data {
+            data_rollbacks::declare(&mut command.command);
         }
         // Otherwise the next deployment would interrupt nearly every `down`.
         let longest = match command.command {

@@ -29,6 +29,7 @@ impl World {
         self.log_changes(&before, &after);
         self.ledger.observe(&before, &after);
         self.clients.observe(&before, &after);
+        self.data_rollbacks.observe(&before, &after);
         copies::observe(self, &before, &after);
         self.allow_new_placements(&before, &after);
     }
@@ -51,7 +52,7 @@ impl World {
     /// Lets the clients of the services connect, and the copies of volumes proceed.
     pub(super) fn run_clients(&mut self) -> Result<(), String> {
         self.schedule(CLIENT_INTERVAL, Event::RunClients);
-        copies::advance(self);
+        copies::advance(self)?;
         let hosts = self.current_hosts();
         self.clients.check(&self.committed, &hosts)
     }
@@ -117,6 +118,12 @@ impl World {
         is_connected && host.is_up && !host.is_paused && !self.removed.contains(&to)
     }
 
+    /// Returns the host of a node, if the leader can call it.
+    pub(crate) fn reachable_host(&self, id: &NodeId) -> Option<usize> {
+        let (leader, host) = (self.leader()?, self.host_with(id)?);
+        self.can_call(leader, host).then_some(host)
+    }
+
     pub(crate) fn host_with(&self, id: &NodeId) -> Option<usize> {
         (0..self.hosts.len()).find(|host| node(*host) == *id)
     }
@@ -133,6 +140,14 @@ impl World {
             if old.is_none_or(|old| (old.version, old.rollout.phase) != (version, rollout.phase)) {
                 let (name, phase, reason) = (&service.spec.name, rollout.phase, &rollout.reason);
                 self.log(format!("  {name} v{version} is {phase:?} {reason}"));
+            }
+        }
+        for row in after.operations.iter() {
+            if before
+                .operation(row.id)
+                .is_none_or(|old| old.stage != row.stage)
+            {
+                self.log(format!("  {} is {:?}", row.goal, row.stage));
             }
         }
         for (name, volume) in after.volumes.iter() {
