@@ -211,24 +211,14 @@ impl Wanted {
         }
     }
 
-    /// Returns the definition of a mounted volume. An undeclared volume is a local volume with
-    /// default settings.
+    /// Returns the definition of a mounted volume, if the cluster expects the volume on this node. No other one is created.
     fn volume(&self, source: &MountSource) -> Option<VolumeSpec> {
         let MountSource::Volume { name, .. } = source else {
             return None;
         };
-        let declared = self
-            .assignment
-            .volumes
-            .iter()
-            .find(|volume| volume.spec.name == *name);
-        Some(declared.map_or_else(
-            || VolumeSpec {
-                name: name.clone(),
-                ..VolumeSpec::default()
-            },
-            |volume| volume.spec.clone(),
-        ))
+        let mut assigned = self.assignment.volumes.iter();
+        let expected = assigned.find(|volume| volume.spec.name == *name && !volume.remove)?;
+        Some(expected.spec.clone())
     }
 }
 

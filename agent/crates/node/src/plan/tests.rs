@@ -2,7 +2,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use wharfie_model::assignment::{AssignedTask, AssignedVolume, Assignment};
-use wharfie_model::container::{ContainerSpec, Hook};
+use wharfie_model::container::{ContainerSpec, Hook, Mount, MountSource};
 use wharfie_model::id::{ContainerId, NetworkId, TaskId};
 use wharfie_model::run::Exit;
 use wharfie_model::task::{DRAIN_TIMEOUT, DesiredState, StopRequest};
@@ -394,6 +394,38 @@ fn data_is_taken_back_only_if_it_is_there() {
 fn a_volume_that_has_disappeared_is_not_created_again() {
     check("vol=created", "", "");
     check("vol=created", "vol=damaged", "make vol");
+}
+
+#[test]
+fn a_container_creates_only_a_volume_that_the_cluster_expects() {
+    for (volume, is_created) in [
+        ("vol", true),
+        ("", false),
+        ("vol=remove", false),
+        ("vol=created", false),
+    ] {
+        let mut assignment = draw_assignment(&format!("web:1=running {volume}"));
+        let source = MountSource::Volume {
+            name: "vol".into(),
+            no_copy: false,
+            subpath: None,
+        };
+        Arc::make_mut(&mut assignment.tasks[0]).spec = Arc::new(ContainerSpec {
+            mounts: vec![Mount {
+                target: "/data".into(),
+                read_only: false,
+                source,
+            }],
+            ..ContainerSpec::default()
+        });
+        let wanted = Wanted::new(Arc::new(assignment), AssignmentSource::Manager);
+        let steps = plan(&wanted, &draw_observed(""), second(0)).steps;
+        let creates = steps.iter().any(|step| match &step.op {
+            Op::Prepare(run) => !run.volumes.is_empty(),
+            op => matches!(op, Op::EnsureVolume(_)),
+        });
+        assert_eq!(creates, is_created, "{volume}");
+    }
 }
 
 #[test]
