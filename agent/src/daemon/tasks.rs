@@ -19,7 +19,6 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
-use wharfie_api::backup_schedule;
 use wharfie_api::remote::RemoteListener;
 use wharfie_cluster::acme::{self, AcmeConfig};
 use wharfie_cluster::manager::worker::Statuses;
@@ -250,15 +249,12 @@ impl Tasks {
         background.spawn(config.context.plugins.clone().run().boxed());
         background.spawn(fence_command::run(manager.clone()).boxed());
         background.spawn(wharfie_api::run_operations(config.context.clone()).boxed());
-        background.spawn(wharfie_api::run_snapshots(config.context.clone()).boxed());
+        background.spawn(wharfie_api::run_backups(config.context.clone(), config.backup).boxed());
         background
             .spawn(wharfie_api::collect_images(config.context.clone(), config.image_gc).boxed());
         background.spawn(image_copies.boxed());
         background
             .spawn(autolock::follow(config.context.key_file.clone(), manager.states()).boxed());
-        if let Some(settings) = config.backup {
-            background.spawn(backup_schedule::run(config.context.clone(), settings).boxed());
-        }
         background.spawn(
             session::agent::run(SessionConfig {
                 node: config.node,

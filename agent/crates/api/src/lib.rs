@@ -50,7 +50,6 @@ use wharfie_api_engine::{
 use wharfie_model::node::Role;
 use wharfie_sys::tasks;
 
-pub mod backup_schedule;
 mod buildkit;
 mod listen;
 mod local_client;
@@ -86,7 +85,7 @@ pub use listen::{ListenError, listen, socket_group};
 pub use proxy_server::ProxyServer;
 use remote::RemoteListener;
 pub use wharfie_api_engine::proxy;
-pub use x::backups::schedule::run_snapshots;
+pub use x::backups::schedule::run_backups;
 pub use x::delivery::copies::keep_image_copies;
 pub use x::delivery::gc::collect_images;
 pub use x::operations::deployment::deployer;

@@ -1,7 +1,9 @@
 //! `/x/repository` and `/x/snapshots`: the backup repository and its content.
 //!
-//! The leader's [`schedule`] runs [`jobs`], which use [snapshots](super::volumes::snapshots).
+//! The leader's [`schedule`] runs [`jobs`], which use [snapshots](super::volumes::snapshots), and keeps a
+//! [`directory`] of backup files.
 
+mod directory;
 mod jobs;
 pub(crate) mod schedule;
 mod trial;

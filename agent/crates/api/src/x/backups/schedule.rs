@@ -1,7 +1,7 @@
-//! Runs the [jobs](Job) that are due, while this node is the leader.
+//! The one schedule of backups. While this node is the leader, it runs the repository's [jobs](Job) that are due, and keeps the
+//! [`directory`] of backup files.
 
 use std::collections::{BTreeMap, BTreeSet};
-
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,10 +11,11 @@ use scheduler::backups::{self, failover};
 use scheduler::operations::backup;
 use scheduler::state::State;
 use tokio::time::{Instant, sleep};
+use wharfie_compose::settings::BackupSettings;
 use wharfie_model::backup::{BackupPolicy, Repository};
-
 use wharfie_sys::clock::wall_time;
 
+use super::directory;
 use super::jobs::Job;
 use crate::Context;
 use crate::x::volumes::snapshots::store;
@@ -33,47 +34,57 @@ const PRUNE_PATIENCE: Duration = Duration::from_secs(60);
 /// The same if those have failed before: on a full repository, their retries would keep the prune out forever.
 const PRUNE_PATIENCE_WITH_RETRIES: Duration = Duration::from_mins(15);
 
-/// Runs for the lifetime of the node.
-pub async fn run_snapshots(context: Arc<Context>) {
-    let as_leader = async {
-        let mut states = context.watch();
-        while states
-            .wait_for(|state| state.repository.is_some())
-            .await
-            .is_ok()
-        {
-            lead(&context).await;
-            sleep(TICK).await;
-        }
+/// Runs for the lifetime of the node. `files` is the `backup` of its settings.
+pub async fn run_backups(context: Arc<Context>, files: Option<BackupSettings>) {
+    let duty = || async {
+        tokio::join!(
+            keep_repository(&context),
+            keep_directory(&context, files.as_ref())
+        );
     };
-    tokio::select! {
-        () = as_leader => {}
-        () = store::clean_up(&context) => {}
+    tokio::join!(
+        context.manager.while_leader(duty),
+        store::clean_up(&context)
+    );
+}
+
+async fn keep_directory(context: &Arc<Context>, settings: Option<&BackupSettings>) {
+    let Some(settings) = settings else {
+        return;
+    };
+    let mut delay = directory::delay(settings.interval, None);
+    loop {
+        sleep(delay).await;
+        if context.state().nodes.is_empty() {
+            continue;
+        }
+        let result = directory::back_up(context, settings).await;
+        let failure = result.inspect_err(|error| tracing::warn!(%error, "a backup job has failed"));
+        delay = directory::delay(settings.interval, failure.is_err().then_some(delay));
     }
 }
 
-/// Returns, and cancels its jobs, when the leader or the repository changes. The operations that they have begun go on.
-async fn lead(context: &Arc<Context>) {
+async fn keep_repository(context: &Arc<Context>) {
+    let mut states = context.watch();
+    while states
+        .wait_for(|state| state.repository.is_some())
+        .await
+        .is_ok()
+    {
+        run_jobs(context).await;
+    }
+}
+
+/// Returns, and cancels its jobs, when the repository changes. The operations that they have begun go on.
+async fn run_jobs(context: &Arc<Context>) {
     let settings = |it: &Repository| (it.access.clone(), it.passphrase.clone());
     let initial = context.state().repository.as_deref().map(settings);
-    let mut schedule = Schedule {
-        running: BTreeSet::new(),
-        delays: BTreeMap::new(),
-        pruned_at: Instant::now(),
-        saved: None,
-        digested: None,
-    };
+    let mut schedule = Schedule::new();
     let mut jobs = FuturesUnordered::new();
     loop {
-        let (state, is_leader) = (
-            context.state(),
-            context.manager.raft_status().borrow().is_leader,
-        );
-        let Some(repository) = state
-            .repository
-            .as_ref()
-            .filter(|it| is_leader && Some(settings(it)) == initial)
-        else {
+        let state = context.state();
+        let repository = state.repository.as_ref();
+        let Some(repository) = repository.filter(|it| Some(settings(it)) == initial) else {
             return;
         };
         for job in schedule.start(&state, repository) {
@@ -103,6 +114,16 @@ struct Schedule {
 }
 
 impl Schedule {
+    fn new() -> Self {
+        Self {
+            running: BTreeSet::new(),
+            delays: BTreeMap::new(),
+            pruned_at: Instant::now(),
+            saved: None,
+            digested: None,
+        }
+    }
+
     /// Returns the jobs to start now.
     fn start(&mut self, state: &State, repository: &Repository) -> Vec<Job> {
         let now = wall_time();
@@ -216,13 +237,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_prune_outwaits_retries_but_not_a_long_upload() {
         for has_succeeded in [false, true] {
-            let mut schedule = Schedule {
-                running: BTreeSet::new(),
-                delays: BTreeMap::new(),
-                pruned_at: Instant::now(),
-                saved: None,
-                digested: None,
-            };
+            let mut schedule = Schedule::new();
             let job = Job::Snapshot(vec!["data".into()]);
             schedule.finish(job.clone(), has_succeeded);
             schedule.running.insert(job);

@@ -1,4 +1,4 @@
-//! Backs up the cluster at regular intervals, as configured by `backup` in the node's settings.
+//! The job that keeps a directory of backup files, as configured by `backup` in the node's settings.
 //!
 //! ```text
 //! leader: is the newest file old enough? ─► NAME.new ─► NAME ─► the oldest files are deleted
@@ -27,6 +27,7 @@ use wharfie_sys::tasks;
 use wharfie_sys::time_format;
 
 use crate::Context;
+use crate::error::EngineError;
 use crate::x::cluster_backup::{self, BackupContents};
 
 const PREFIX: &str = "wharfie-";
@@ -39,42 +40,26 @@ const BACKOFF_FACTOR: u32 = 10;
 /// Size of the buffer for data waiting to be written to disk.
 const BUFFER_BYTES: usize = 256 << 10;
 
-/// Runs on every node with the setting; only the leader makes backups.
-pub async fn run(context: Arc<Context>, settings: BackupSettings) {
-    let pause = (settings.interval / 10).clamp(MIN_CHECK_INTERVAL, MAX_CHECK_INTERVAL);
-    let mut failures = 0;
-    loop {
-        tokio::time::sleep(backoff(pause, failures, settings.interval)).await;
-        let is_leader = context.manager.raft_status().borrow().is_leader;
-        if !is_leader || context.state().nodes.is_empty() {
-            continue;
-        }
-        let now = wall_time();
-        let directory = &settings.directory;
-        let is_due = existing(directory).map(|names| is_due(&names, now, settings.interval));
-        let made = match is_due {
-            Ok(false) => {
-                failures = 0;
-                record(&context, None).await;
-                continue;
-            }
-            Ok(true) => make(&context, &settings, now).await,
-            Err(error) => Err(error.to_string()),
-        };
-        failures = if made.is_ok() {
-            0
-        } else {
-            failures.saturating_add(1)
-        };
-        record(&context, made.as_ref().err()).await;
+/// Writes a backup if one is due.
+pub(super) async fn back_up(
+    context: &Arc<Context>,
+    settings: &BackupSettings,
+) -> Result<(), EngineError> {
+    let (now, directory) = (wall_time(), &settings.directory);
+    let result = match existing(directory) {
+        Ok(names) if !is_due(&names, now, settings.interval) => Ok(()),
+        Ok(_) => make(context, settings, now)
+            .await
+            .map(|name| info!(directory = %directory.display(), name, "backed up the cluster")),
+        Err(error) => Err(error.to_string()),
+    };
+    record(context, result.as_ref().err()).await;
+    result.map_err(|reason| {
         let directory = directory.display();
-        match made {
-            Ok(name) => info!(%directory, name, "backed up the cluster"),
-            Err(reason) => {
-                warn!(%directory, reason, "cannot back up the cluster; retrying");
-            }
-        }
-    }
+        EngineError::Internal(format!(
+            "cannot back up the cluster to {directory}: {reason}"
+        ))
+    })
 }
 
 /// Stores the outcome in the state if it has changed, so that a failure becomes an alert.
@@ -92,10 +77,11 @@ async fn record(context: &Context, reason: Option<&String>) {
     }
 }
 
-/// Returns the time until the next check. Each attempt may stop containers, so retries quickly back
-/// off to the backup interval.
-fn backoff(pause: Duration, failures: u32, interval: Duration) -> Duration {
-    let longer = pause.saturating_mul(BACKOFF_FACTOR.saturating_pow(failures));
+/// Returns the time until the next check. `failed_after` is the delay before an attempt that has just failed. Each attempt may
+/// stop containers, so retries quickly back off to the backup interval.
+pub(super) fn delay(interval: Duration, failed_after: Option<Duration>) -> Duration {
+    let pause = (interval / 10).clamp(MIN_CHECK_INTERVAL, MAX_CHECK_INTERVAL);
+    let longer = failed_after.map_or(pause, |delay| delay.saturating_mul(BACKOFF_FACTOR));
     longer.min(interval).max(pause)
 }
 
@@ -245,11 +231,10 @@ mod tests {
 
     #[test]
     fn retries_back_off_to_the_backup_interval() {
-        let minutes = |failures| backoff(MAX_CHECK_INTERVAL, failures, HOUR * 24).as_secs() / 60;
-        assert_eq!(
-            [0, 1, 2, 3, 4, 99].map(minutes),
-            [1, 10, 100, 1000, 1440, 1440]
-        );
+        let first = delay(HOUR * 24, None);
+        let delays = std::iter::successors(Some(first), |last| Some(delay(HOUR * 24, Some(*last))));
+        let minutes = Vec::from_iter(delays.take(6).map(|delay| delay.as_secs() / 60));
+        assert_eq!(minutes, [1, 10, 100, 1000, 1440, 1440]);
     }
 
     #[test]
