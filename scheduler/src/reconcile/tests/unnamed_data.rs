@@ -241,6 +241,15 @@ fn no_deployment_starts_on_the_copy_that_a_move_has_left() {
 }
 
 #[test]
+fn an_old_copy_does_not_concern_a_service_that_cannot_run_on_its_node() {
+    let mut fleet = deployed("db v1 writes /shop/data");
+    relocate(&mut fleet, "/shop/data");
+    let files = "n1:/shop n1:/shop/data n2:/shop n2:/shop/data";
+    let file = "all v1 reads /shop on node.hostname==n2";
+    try_up(&mut fleet, "other", "/shop", file, files).unwrap();
+}
+
+#[test]
 fn a_directory_does_not_move_unless_it_is_plain_data_and_all_can_follow() {
     for (services, path, reason) in [
         ("db v1 writes /var/lib", "/var/lib", "belongs to its host"),

@@ -20,6 +20,7 @@ use wharfie_model::content_template::is_template;
 use wharfie_model::copies::{Copies, CopyKind, Location};
 use wharfie_model::data::Data;
 use wharfie_model::id::NodeId;
+use wharfie_model::node::Node;
 use wharfie_model::service::ServiceSpec;
 use wharfie_model::stack::Stack;
 pub use wharfie_model::survey::{Listing, Survey};
@@ -185,7 +186,7 @@ pub fn record(
         let location = match survey.filter(|survey| survey.paths.contains(path)) {
             Some(survey) => match check(state, stack, path, is_stateful, survey)
                 .map(|()| locate(state, stack, path, is_stateful, survey))
-                .and_then(|location| unless_old_copy(state, path, location, survey))
+                .and_then(|location| unless_old_copy(state, stack, path, location, survey))
             {
                 Ok(location) => location,
                 Err(error) if checked.contains(path) => return Err(error),
@@ -282,6 +283,7 @@ fn check(
 /// has files there.
 fn unless_old_copy(
     state: &State,
+    stack: &Stack,
     path: &str,
     location: Option<Location>,
     survey: &Survey,
@@ -292,6 +294,11 @@ fn unless_old_copy(
         Some(Location::Lost(_)) => false,
         None => true,
     };
+    let is_allowed = |node: &Node| {
+        let mut specs = stack.services.values();
+        specs
+            .any(|spec| mounts(&stack.name, spec, path) && !place::violates_constraints(spec, node))
+    };
     let mut overlapping = recorded(state).filter(|(_, other, _)| overlaps(other, path));
     let old_copy = overlapping.find_map(|(_, directory, copies)| {
         // The containers see the inner one of the two.
@@ -299,7 +306,7 @@ fn unless_old_copy(
         let former = copies.nodes(CopyKind::is_unused);
         let mut holders =
             former.filter(|node| is_possible(node) && survey.may_have_files(node, seen));
-        let node = holders.find_map(|node| state.nodes.get(node))?;
+        let node = holders.find_map(|id| state.nodes.get(id).filter(|node| is_allowed(node)))?;
         Some(HostPathError::OldCopy {
             directory: directory.to_owned(),
             node: node.name().to_owned(),
