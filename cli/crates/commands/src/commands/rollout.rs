@@ -183,9 +183,8 @@ fn history_table(rows: &[DeploymentSummary], now: Timestamp) -> String {
                 DeploymentOutcome::Completed => "completed".to_owned(),
                 DeploymentOutcome::InProgress => "in progress".to_owned(),
                 DeploymentOutcome::Superseded(by) => format!("superseded by deployment {by}"),
-                DeploymentOutcome::Canceled(reason) | DeploymentOutcome::Failed(reason) => {
-                    format!("failed: {reason}")
-                }
+                DeploymentOutcome::Canceled(reason) => format!("canceled: {reason}"),
+                DeploymentOutcome::Failed(reason) => format!("failed: {reason}"),
             },
         ]);
     }
