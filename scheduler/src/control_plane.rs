@@ -572,8 +572,8 @@ impl ControlPlane {
             }
         }
         self.commands.extend(waiting);
-        self.wake_at = reconcile(&mut draft);
-        outcomes::store(&mut draft);
+        let timers = [reconcile(&mut draft), outcomes::store(&mut draft)];
+        self.wake_at = timers.into_iter().flatten().min();
         let (changes, mut outcome) = draft.into_parts();
         let (answers, unchanged) = if changes.is_empty() {
             (Vec::new(), answers)

@@ -24,7 +24,7 @@ pub use build::{all, of};
 pub use canary::AnalysisStatus;
 pub use rollout::RolloutStatus;
 pub use stuck::MAX_RESTARTS;
-pub(crate) use stuck::obstacle;
+pub(crate) use stuck::{crash, obstacle, recovery_time};
 pub use unreachable::unreachable_peers;
 
 /// The status of a stack. A stack that does not exist has no services, networks and volumes.

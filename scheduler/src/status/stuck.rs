@@ -3,13 +3,14 @@
 //! A command does not wait for these, so the leader records the deployment as failed by the same rules. It completes after
 //! all if the containers recover.
 
-use wharfie_model::rollout::RolloutPhase;
+use wharfie_model::rollout::{MIN_RUN, RolloutPhase};
 use wharfie_model::service::Service;
-use wharfie_model::task::{DesiredState, TaskState};
+use wharfie_model::task::{DesiredState, Task, TaskState};
+use wharfie_model::time::Timestamp;
 
 use super::build::service_status;
 use super::{ContainerStatus, ServicePhase, ServiceStatus};
-use crate::reconcile::{restart, slot};
+use crate::reconcile::{restart, rollout, slot};
 use crate::state::State;
 
 /// Number of restarts after which a container counts as failed. With backoff, this many restarts
@@ -45,6 +46,30 @@ impl ServiceStatus {
 /// Returns why the unfinished rollout of a service is stuck.
 pub(crate) fn obstacle(state: &State, service: &Service) -> Option<String> {
     failing_container(state, service).or_else(|| unplaced_container(state, service))
+}
+
+/// Returns how a container has failed that no rollout monitors: a job at any time, and any other within its first second.
+pub(crate) fn crash(state: &State, service: &Service, now: Timestamp) -> Option<String> {
+    let mut new = slot::last_tasks(state, service).filter(|task| task.version == service.version);
+    new.find_map(|task| {
+        let failed = if task.status.state == TaskState::Failed {
+            task
+        } else {
+            restart::failed_run_before(state, task)?
+        };
+        let ran = failed.status.finished_at?.since(failed.status.started_at?);
+        let counts = failed.status.state == TaskState::Failed
+            && (service.is_job() || ran < MIN_RUN)
+            && (restart::is_final(state, task) || task.restarts >= MAX_RESTARTS)
+            && recovery_time(task).is_none_or(|at| at > now);
+        let reason = rollout::failure(state, failed).filter(|_| counts)?;
+        Some(format!("container {}: {reason}", task.slot))
+    })
+}
+
+/// Returns the time at which a container that is serving has recovered from a [`crash`].
+pub(crate) fn recovery_time(task: &Task) -> Option<Timestamp> {
+    slot::is_serving(task).then(|| task.status.at.plus(MIN_RUN))
 }
 
 fn failing_container(state: &State, service: &Service) -> Option<String> {

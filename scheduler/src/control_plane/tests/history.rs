@@ -13,6 +13,7 @@ use crate::control_plane::command::{
 use crate::control_plane::history::{deployments, has_rejected};
 use crate::control_plane::{CommandError, Reply, base_of};
 use crate::reconcile::rollout::exited;
+use crate::status::MAX_RESTARTS;
 
 fn back(world: &mut World, services: &[&str], to: Option<u64>) -> Result<Reply, CommandError> {
     let command = rollback_of(services, to);
@@ -241,6 +242,46 @@ fn a_deployment_that_no_command_would_wait_for_has_failed() {
             "{shown}"
         );
     }
+}
+
+#[test]
+fn a_first_deployment_fails_if_it_crashes_at_once_but_not_if_it_crashes_later() {
+    for (file, after, has_failed) in [
+        ("web v1", 0, true),
+        ("web v1", 5, false),
+        ("web v1 restart always", 0, false),
+        ("web v1 job 1/1", 90, true),
+    ] {
+        let mut world = World::new();
+        world.up(file).unwrap();
+        world.settle();
+        world.wait(Duration::from_secs(after));
+        world.crash("shop-web-1", 3);
+        world.finish_update();
+        let shown = &shown(&world)[0];
+        assert_eq!(shown.contains("exit code 3"), has_failed, "{file}: {shown}");
+    }
+}
+
+#[test]
+fn a_first_deployment_in_a_crash_loop_has_failed_until_its_container_stays_up() {
+    let mut world = World::new();
+    world.up("web v1 restart always").unwrap();
+    world.settle();
+    world.crash("shop-web-1", 3);
+    for _ in 0..MAX_RESTARTS {
+        // The container waits for its backoff to end.
+        world.settle();
+        world.wait(Duration::from_secs(4));
+        world.settle();
+        world.crash("shop-web-1", 3);
+    }
+    assert!(shown(&world)[0].contains("Failed"), "{:?}", shown(&world));
+    for _ in 0..30 {
+        world.wait(Duration::from_secs(1));
+        world.settle();
+    }
+    assert_eq!(shown(&world), ["1 web: Completed"]);
 }
 
 #[test]

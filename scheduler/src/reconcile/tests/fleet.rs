@@ -222,8 +222,11 @@ impl Fleet {
         }
         let mut draft =
             Draft::new(&self.state, &mut self.ids, self.now).with_load(self.load.clone());
-        self.wake_at = reconcile(&mut draft);
-        crate::control_plane::outcomes::store(&mut draft);
+        let timers = [
+            reconcile(&mut draft),
+            crate::control_plane::outcomes::store(&mut draft),
+        ];
+        self.wake_at = timers.into_iter().flatten().min();
         let changes = draft.into_changes();
         let decided = !changes.is_empty();
         self.change(|_| changes);
