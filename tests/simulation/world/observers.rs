@@ -141,6 +141,26 @@ impl World {
                 let (name, phase, reason) = (&service.spec.name, rollout.phase, &rollout.reason);
                 self.log(format!("  {name} v{version} is {phase:?} {reason}"));
             }
+            let addresses = |service: &Service| {
+                let spare = service
+                    .all_spare_attachments()
+                    .map(|(slot, spare)| (slot, spare.address));
+                let virtual_ips = Vec::from_iter(service.virtual_addresses.values());
+                format!(
+                    "virtual IPs {virtual_ips:?}, spare {:?}",
+                    Vec::from_iter(spare)
+                )
+            };
+            if old.is_none_or(|old| {
+                (&old.virtual_addresses, &old.spare_attachments)
+                    != (&service.virtual_addresses, &service.spare_attachments)
+            }) {
+                self.log(format!(
+                    "  {} has {}",
+                    service.spec.name,
+                    addresses(service)
+                ));
+            }
         }
         for row in after.operations.iter() {
             if before

@@ -4,16 +4,17 @@ use wharfie_model::backup::{LocalSnapshot, SnapshotMark};
 use wharfie_model::id::NodeId;
 use wharfie_model::node::Availability;
 use wharfie_model::operation::{Failure, Goal, OperationId, Outcome, Stage, VolumeRestore};
-use wharfie_model::task::TaskState;
+use wharfie_model::task::{DesiredState, TaskState};
 use wharfie_model::task_report::Report;
 use wharfie_model::time::Timestamp;
 
 use super::fleet::{Fleet, Leader};
 use crate::backups::before_update;
-use crate::control_plane::command::{Command, DeployOptions, Force, NodeUpdate, Volumes};
+use crate::control_plane::command::{Command, CopyStep, DeployOptions, Force, NodeUpdate, Volumes};
 use crate::control_plane::tests::world::stack;
 use crate::control_plane::{CommandError, history};
 use crate::operations::{self, Event, Step};
+use crate::reconcile::slot;
 
 const VOLUME: &str = "shop_data";
 const ACTIVE: [Stage; 3] = [Stage::Preparing, Stage::Stopping, Stage::Transferring];
@@ -220,6 +221,44 @@ fn a_successor_that_is_only_prepared_does_not_stall_a_rollback() {
     assert_eq!(fleet.task("v3").status.state, TaskState::Ready);
     assert_eq!(complete(&mut fleet, id), Outcome::Succeeded);
     assert_eq!(serving(&fleet), "1:v2, 1:v2");
+}
+
+#[test]
+fn an_owner_that_took_over_during_a_copy_starts_with_the_address_of_its_slot() {
+    let file = |rest: &str| format!("db {rest} named db volume data");
+    let mut fleet = Fleet::new("n1");
+    fleet.up(&file("v1"));
+    let address = fleet.task("v1").attachments[0].address;
+    let copy = |step| Command::CopyVolume {
+        volume: VOLUME.into(),
+        copy: "backup".into(),
+        step,
+    };
+    deploy(&mut fleet, &file("v2")).unwrap();
+    for _ in 0..10 {
+        if fleet.task("v1").desired == DesiredState::Running {
+            fleet.turn();
+        }
+    }
+    fleet.command(copy(CopyStep::Begin { to: None })).unwrap();
+    fleet.decide();
+    // Only a node's report of the removal keeps the address for the slot.
+    let old = fleet.task("v1");
+    assert_eq!(old.desired, DesiredState::Remove);
+    let report = Report {
+        removed_containers: vec![old.container.clone()],
+        ..Report::default()
+    };
+    fleet.report("n1", &report);
+    // This successor never gets a node.
+    fleet.up(&file("v3 on node.labels.zone==a"));
+    fleet.command(copy(CopyStep::Abort)).unwrap();
+    fleet.run(3600);
+    fleet.command(start_all()).unwrap();
+    fleet.settle();
+    assert_eq!(fleet.serving("db"), "1:v2", "{}", fleet.details());
+    let owner = slot::named(&fleet.state, "db").unwrap();
+    assert_eq!(owner.attachments[0].address, address);
 }
 
 #[test]

@@ -70,23 +70,33 @@ pub(super) fn former_addresses(state: &State, network: &Network, task: &Task) ->
     let may_run = |other: &Arc<Task>| {
         !has_ended(other) || other.status.state == TaskState::Orphaned && has_virtual_ip()
     };
-    if predecessors(state, task).any(may_run) {
+    // A successor that awaits its turn is not in the way of its owner, but keeps its own addresses.
+    let (waiting, others): (Vec<_>, Vec<_>) = predecessors(state, task).partition(|other| {
+        other.desired == DesiredState::Ready
+            && !has_ended(other)
+            && slot::is_successor(state, other)
+    });
+    if others.iter().any(|other| may_run(other)) {
         return None;
     }
-    let attached = predecessors(state, task).filter_map(|other| {
+    let attached = others.iter().filter_map(|other| {
         let mut attachments = other.attachments.iter();
         let attachment = attachments.find(|attachment| attachment.network == network.id)?;
         Some((slot::has_container_run(state, other), attachment))
     });
     let leased = |lease: &Lease| (lease.address, lease.ipv6);
     let of_service = || lease::find_for_only_replica(state, network, task).map(leased);
-    match attached.max_by_key(|(has_run, _)| *has_run) {
+    let former = match attached.max_by_key(|(has_run, _)| *has_run) {
         Some((true, known)) => Some((known.address, known.ipv6)),
         Some((false, unused)) => of_service().or(Some((unused.address, unused.ipv6))),
         None => {
             of_service().or_else(|| lease::find_for_container(state, network, task).map(leased))
         }
-    }
+    };
+    let mut taken = waiting.iter().flat_map(|other| &other.attachments);
+    former.filter(|(address, _)| {
+        !taken.any(|own| own.network == network.id && own.address == *address)
+    })
 }
 
 /// Returns whether a run has exited, or was stopped before it reached a node.
