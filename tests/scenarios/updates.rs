@@ -693,6 +693,24 @@ fn the_history_names_the_service_whose_failure_has_held_others_back() {
 }
 
 #[test]
+fn up_waits_for_the_result_of_an_update_even_if_no_old_container_runs() {
+    let host = Host::new();
+    let text = |command: &str| {
+        format!(
+            "services: {{web: {{image: busybox:1.35, init: true, command: [sh, -c, '{command}'], x-wharfie: {{min_healthy: 60s}}}}}}"
+        )
+    };
+    host.compose("app", &text("sleep 1000000"), "up -d")
+        .succeeds();
+    host.wharfie("-p app stop -t0").succeeds();
+    host.compose("app", &text("sleep 3; exit 1"), "up -d --wait")
+        .fails_with(1);
+    host.wharfie("-p app rollout history").says("failed: web: ");
+    host.wharfie("-p app down -t0").succeeds();
+    host.leaves_nothing();
+}
+
+#[test]
 fn dependents_serve_while_their_restarted_dependency_is_broken() {
     let host = Host::new();
     let file = |image: &str| {

@@ -635,7 +635,8 @@ impl Args {
             let has_orphans = converge::has_leaving_services(stack)
                 || deploy::exited_one_offs(stack).any(|container| exited.contains(&container.task));
             let is_pending = self.remove_orphans && has_orphans
-                || self.wait && !converge::have_completed(stack, &deployment.to_complete);
+                || self.wait && !converge::have_completed(stack, &deployment.to_complete)
+                || goal == Goal::Healthy && accepted.is_undecided(stack);
             match convergence {
                 Convergence::Reached if is_pending => Convergence::Pending,
                 // As in Docker Compose, this also applies to dependents that are already running.

@@ -3,7 +3,7 @@
 use scheduler::status::{DeploymentStatus, StackStatus};
 use wharfie_model::deployment::DeploymentOutcome;
 
-use super::Convergence;
+use super::{Convergence, awaits_promotion};
 use crate::error::CliError;
 
 /// An `up` or a rollback that the cluster has accepted. It has no record in the history if it has changed no definition.
@@ -37,12 +37,16 @@ impl AcceptedDeployment<'_> {
         }
     }
 
+    /// Returns whether the deployment has no result yet, and will get one without a user.
+    pub fn is_undecided(&self, stack: &StackStatus) -> bool {
+        self.own(stack)
+            .any(|deployment| deployment.outcome == DeploymentOutcome::InProgress)
+            && !stack.services.iter().any(awaits_promotion)
+    }
+
     /// Fails if the history says that the deployment has failed.
     pub fn check_not_failed(&self, stack: &StackStatus) -> Result<(), CliError> {
-        let mut own = stack.deployments.iter().filter(|deployment| {
-            deployment.revision == self.revision && self.shared_service(deployment).is_some()
-        });
-        own.try_for_each(
+        self.own(stack).try_for_each(
             |DeploymentStatus {
                  number, outcome, ..
              }| match outcome {
@@ -55,6 +59,12 @@ impl AcceptedDeployment<'_> {
                 DeploymentOutcome::Completed | DeploymentOutcome::InProgress => Ok(()),
             },
         )
+    }
+
+    fn own<'s>(&self, stack: &'s StackStatus) -> impl Iterator<Item = &'s DeploymentStatus> {
+        stack.deployments.iter().filter(|deployment| {
+            deployment.revision == self.revision && self.shared_service(deployment).is_some()
+        })
     }
 
     /// Returns a service that a later deployment has changed, and the number of that deployment.
