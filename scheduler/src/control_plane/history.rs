@@ -116,6 +116,12 @@ pub(super) fn record(
         revision: draft.state().version + 1,
         requested_at: entry.requested_at,
         unfinished: unfinished(before, name, &entry),
+        paused: (draft.state().stack_services(name))
+            .filter(|service| {
+                service.rollout.is_paused() && !entry.selected.contains(&service.spec.name)
+            })
+            .map(|service| service.spec.name.clone())
+            .collect(),
         by: entry.by,
         cause: entry.cause,
         commit: entry.commit,
@@ -377,8 +383,8 @@ fn specs<'a>(state: &'a State, stack: &'a str) -> impl Iterator<Item = &'a Arc<S
     (services.filter(|service| service.removal.is_none())).map(|service| &service.spec)
 }
 
-/// Returns the last completed deployment before the current release. After a rollback the stack is
-/// back at the rollback's target, so the next rollback continues from there.
+/// Returns the last completed deployment before the current release that brings back no failed version. After a rollback the
+/// stack is back at the rollback's target, so the next rollback continues from there.
 fn previous_release<'a>(known: &'a [&'a Arc<Deployment>]) -> Option<&'a &'a Arc<Deployment>> {
     let current = release(known.last()?);
     let is_current = |deployment: &Deployment| release(deployment) == current;
@@ -402,7 +408,9 @@ fn previous_release<'a>(known: &'a [&'a Arc<Deployment>]) -> Option<&'a &'a Arc<
     }
     earlier.iter().rfind(|deployment| {
         let release = release(deployment);
+        let is_unchanged = |name| release.services.get(name) == current.services.get(name);
         release != current
+            && deployment.paused.iter().all(is_unchanged)
             && (withdrawn.iter()).all(|(name, spec)| release.services.get(name) != Some(spec))
             && deployment.outcome == DeploymentOutcome::Completed
     })

@@ -52,7 +52,7 @@ pub(crate) fn obstacle(state: &State, service: &Service) -> Option<String> {
 pub(crate) fn crash(state: &State, service: &Service, now: Timestamp) -> Option<String> {
     let mut new = slot::last_tasks(state, service).filter(|task| task.version == service.version);
     new.find_map(|task| {
-        let failed = if task.status.state == TaskState::Failed {
+        let failed = if task.status.state.is_terminal() {
             task
         } else {
             restart::failed_run_before(state, task)?
@@ -80,7 +80,9 @@ fn failing_container(state: &State, service: &Service) -> Option<String> {
     let mut new = slot::last_tasks(state, service).filter(|task| task.version == service.version);
     new.find_map(|task| {
         let crash_loop = || {
-            let is_looping = task.restarts >= MAX_RESTARTS && !slot::is_serving(task);
+            let is_looping = task.restarts >= MAX_RESTARTS
+                && !slot::is_serving(task)
+                && task.status.state != TaskState::Complete;
             is_looping.then(|| format!("{} keeps restarting", task.name))
         };
         let unhealthy = restart::unhealthy_reason(state, task);

@@ -41,6 +41,9 @@ pub struct Deployment {
     /// this deployment.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unfinished: Vec<String>,
+    /// Other services, which it has left with a paused update. It does not vouch for their definitions.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub paused: Vec<String>,
     /// One sentence for each restore of the stack's volumes since this deployment.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub restores: Vec<String>,

@@ -285,6 +285,39 @@ fn a_first_deployment_in_a_crash_loop_has_failed_until_its_container_stays_up() 
 }
 
 #[test]
+fn a_job_that_succeeds_on_its_retry_has_not_failed() {
+    let mut world = World::new();
+    world.up("web v1 job 1/1 restart on-failure").unwrap();
+    world.settle();
+    world.crash("shop-web-1", 1);
+    world.finish_update();
+    world.crash("shop-web-1", 0);
+    world.finish_update();
+    assert_eq!(shown(&world), ["1 web: Completed"]);
+}
+
+#[test]
+fn a_rollback_skips_a_deployment_that_has_left_a_failed_version_in_place() {
+    let mut world = deployed(&["web v1\ndb v1"]);
+    world.fate("bad", Fate::Exit(7));
+    for (service, file) in [
+        ("web", "web bad\ndb v1"),
+        ("db", "web bad\ndb v2"),
+        ("web", "web v3\ndb v2"),
+    ] {
+        let options = DeployOptions {
+            services: vec![service.into()],
+            ..DeployOptions::default()
+        };
+        world.up_with(file, options).unwrap();
+        world.finish_update();
+    }
+    assert_eq!(shown(&world)[2], "3 db: Completed");
+    back(&mut world, &[], None).unwrap();
+    assert_eq!(images(&world), "db=v1 web=v1");
+}
+
+#[test]
 fn a_stopped_deployment_is_canceled_until_it_is_started_again() {
     let mut world = World::new();
     world.fate("web", Fate::Health(HealthStatus::Starting));
