@@ -117,7 +117,7 @@ async fn start(
     let router = Router::new().route(
         proxy::PREFIX,
         RequiredRole::Manager,
-        Arc::new(|_, _| no_activity()),
+        Arc::new(|_, request| respond(request.uri().path())),
     );
     (membership
         .serve(Admission::Worker(assignment_rx.clone()), router)
@@ -175,11 +175,16 @@ async fn start(
     });
 }
 
-/// Responds with no activity. While `up` waits, its manager asks the stack's nodes for their pulls
-/// and errors. The response stays open.
-fn no_activity() -> BoxFuture<'static, Response<Body>> {
-    let line = futures::stream::iter([Ok::<_, std::io::Error>("{}\n")]);
-    Box::pin(async { Response::new(Body::from_stream(line.chain(futures::stream::pending()))) })
+/// Has every image at once, and no activity. While `up` waits, its manager asks the stack's nodes for their pulls and errors,
+/// and that response stays open.
+fn respond(path: &str) -> BoxFuture<'static, Response<Body>> {
+    let body = if path.ends_with("/x/host/images/prefetch") {
+        Body::from("null")
+    } else {
+        let line = futures::stream::iter([Ok::<_, std::io::Error>("{}\n")]);
+        Body::from_stream(line.chain(futures::stream::pending()))
+    };
+    Box::pin(async { Response::new(body) })
 }
 
 /// Returns the membership as the node's process has it after its restart.
