@@ -92,7 +92,9 @@ fn a_move_that_is_canceled_or_fails_early_stops_no_container_and_leaves_no_copy(
     let mut cluster = with_slow_destination();
     let pid = cluster.pid_of(1, "app-db-1").unwrap();
     let mut moving = begin_move(&cluster);
-    (cluster.host(0).shell(&format!("kill -INT {}", moving.id()))).succeeds();
+    // The timeout(1) wrapper would send the signal twice, and a second Ctrl-C does not wait for the cancellation.
+    let interrupt = format!("pkill -INT -P {}", moving.id());
+    cluster.host(0).shell(&interrupt).succeeds();
     assert_eq!(moving.wait().unwrap().code(), Some(130));
     speed_up(&cluster);
     wait_for_copy(&cluster, false);

@@ -504,7 +504,8 @@ fn an_interrupted_move_keeps_the_volumes_of_a_container_together() {
             .then_some(())
             .ok_or_else(String::new)
     });
-    host.shell(&format!("kill -INT {}", moving.id())).succeeds();
+    host.shell(&format!("pkill -INT -P {}", moving.id()))
+        .succeeds();
     assert!(!moving.wait().unwrap().success());
     cluster.speed_up(1);
     let node = || host.wharfie("-p app ps --format {{.Node}}").stdout;
