@@ -27,7 +27,8 @@ use crate::state::history;
 use crate::state::{Change, Draft, State};
 use crate::status;
 
-/// How long after a first version has started its crashes count. [`status::MAX_RESTARTS`] restarts take less than this.
+/// How long after a first version has started its crashes count. [`status::MAX_RESTARTS`] restarts take less than this,
+/// unless the restart policy has a long delay.
 const PROBATION: Duration = Duration::from_secs(60);
 
 /// Brings the outcomes up to date with the draft. Returns the time at which one may change on its own.
@@ -175,8 +176,8 @@ fn is_stopped(state: &State, service: &Service) -> bool {
         && slot::last_tasks(state, service).all(|task| task.desired != DesiredState::Ready)
 }
 
-/// Returns whether a completed rollout does not vouch for the containers. A job's completes at once, and so does that of a first
-/// version that has started, since there is no other to return to.
+/// Returns whether a completed rollout does not vouch for the containers. The rollout of a job completes at once. A first
+/// version is not monitored either, since there is no other version to return to.
 fn is_unproven(deployment: &Deployment, service: &Service, now: Timestamp) -> bool {
     let rollout = &service.rollout;
     let is_recent = deployment.outcome != DeploymentOutcome::Completed

@@ -1,4 +1,4 @@
-//! The one schedule of backups. While this node is the leader, it runs the repository's [jobs](Job) that are due, and keeps the
+//! Schedules backups. While this node is the leader, it runs the repository's [jobs](Job) that are due, and keeps the
 //! [`directory`] of backup files.
 
 use std::collections::{BTreeMap, BTreeSet};
