@@ -453,10 +453,10 @@ described_endpoints! {
         ImageInventory = POST "/x/images/inventory",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,
             request: Json<InventoryRequest>, response: Json<Inventory>;
-        /// Lists the pulls in progress on each node.
+        /// Lists the pulls in progress on the nodes that receive images for a stack's pending deployments.
         ImagePulls = GET "/x/images/pulls",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Deny,
-            request: Empty, response: Json<Vec<NodeResult<Vec<PullStatus>>>>;
+            query: [stack], request: Empty, response: Json<Vec<NodeResult<Vec<PullStatus>>>>;
         /// Returns the disk usage of images on each node. The list is empty on a single host.
         ImageUsage = GET "/x/images/usage",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Deny,

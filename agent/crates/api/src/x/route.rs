@@ -95,7 +95,7 @@ pub(crate) async fn data(
         E::ImageLayers => images::layers(&context, &request).await,
         E::KnownLayers => images::known_layers(&context, &request),
         E::ImageInventory => delivery::inventory(&context, &request.json().await?).map(Json),
-        E::ImagePulls => Ok(Json(delivery::nodes::pulls(&context).await)),
+        E::ImagePulls => delivery::nodes::pulls(&context, &request).await.map(Json),
         E::ImageUsage => Ok(Json(delivery::nodes::usage(&context).await)),
         E::PruneNodes => Ok(Json(delivery::nodes::prune(&context, request.json().await?).await)),
         E::Build => build::build(context, request).await,

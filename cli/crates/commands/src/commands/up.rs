@@ -219,6 +219,7 @@ impl PreparedDeployment {
         let request = self.client.send_json(Method::PUT, &path, &self.request);
         let accepted = deploy::prefetch::with_progress(
             &self.client,
+            &self.request.stack.name,
             &images(&self.request.stack),
             self.pull_progress,
             request,

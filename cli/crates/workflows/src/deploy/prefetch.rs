@@ -6,29 +6,28 @@ use std::time::Duration;
 use scheduler::status::PullStatus;
 use wharfie_api_types::x::image::{NodeResult, failed_pull};
 use wharfie_api_types::x::stack::Accepted;
-use wharfie_client::{ApiError, Client};
+use wharfie_client::{ApiError, Client, url};
 
 use crate::progress::{EventStatus, Progress, ProgressEvent, pull_event};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Waits for a request, and reports the pulls of `images` meanwhile.
+/// Waits for a request, and reports the pulls of the stack's `images` meanwhile.
 pub async fn with_progress(
     client: &Client,
+    stack: &str,
     images: &[String],
     mut progress: Progress,
     request: impl Future<Output = Result<Accepted, ApiError>>,
 ) -> Result<Accepted, ApiError> {
     let mut shown = BTreeMap::new();
+    let path = url("/x/images/pulls", &[("stack", stack)]);
     let polling = async {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             // The request reports a node that fails.
             let nodes: Vec<NodeResult<Vec<PullStatus>>> =
-                client.get("/x/images/pulls").await.unwrap_or_default();
-            if nodes.is_empty() {
-                return std::future::pending().await;
-            }
+                client.get(&path).await.unwrap_or_default();
             for NodeResult { node, value, .. } in nodes {
                 for pull in value
                     .iter()

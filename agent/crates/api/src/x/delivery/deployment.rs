@@ -1,9 +1,11 @@
 //! The images that a deployment brings to nodes. Its plan tells which nodes those are.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use futures::future::join_all;
 use scheduler::control_plane::command::DeployOptions;
+use scheduler::operations::pending_deployments;
 use scheduler::plan::{self, Plan};
 use scheduler::state::State;
 use wharfie_api_types::x::image::{Inventory, InventoryRequest, PlannedTransfer, failed_pull};
@@ -63,6 +65,38 @@ fn deliveries(
     by_image.into_values().collect()
 }
 
+/// Returns `None` on a single host, where containers pull their own images, and for a deployment that will be refused.
+async fn plan_of(
+    state: &Arc<State>,
+    stack: &Stack,
+    options: &DeployOptions,
+) -> Result<Option<Plan>, EngineError> {
+    if state.nodes.len() < 2 {
+        return Ok(None);
+    }
+    let (state, stack, options) = (state.clone(), stack.clone(), options.clone());
+    let planned = tasks::spawn_blocking(move || plan::deployment(&state, stack, options, state.at));
+    let planned = (planned.await).map_err(|error| EngineError::internal(&error))?;
+    Ok(planned.ok())
+}
+
+/// Returns the nodes that receive images for the stack's pending deployments.
+pub(super) async fn recipients(
+    state: &Arc<State>,
+    stack: &str,
+) -> Result<BTreeSet<NodeId>, EngineError> {
+    let pending = pending_deployments(state, stack).map(|(_, request)| request.clone());
+    let mut recipients = BTreeSet::new();
+    for request in Vec::from_iter(pending) {
+        let (stack, options) = (&request.definition, &request.options);
+        if let Some(plan) = plan_of(state, stack, options).await? {
+            let deliveries = deliveries(state, &plan, stack, &options.pins);
+            recipients.extend(deliveries.into_iter().flat_map(|(_, nodes)| nodes));
+        }
+    }
+    Ok(recipients)
+}
+
 /// Brings new images to all planned nodes at once. Returns a warning for each failure that is tolerated.
 ///
 /// # Errors
@@ -75,17 +109,7 @@ pub(in crate::x) async fn prefetch(
     options: &DeployOptions,
 ) -> Result<Vec<String>, EngineError> {
     let state = context.state();
-    if state.nodes.len() < 2 {
-        return Ok(Vec::new());
-    }
-    let inputs = (state.clone(), stack.clone(), options.clone());
-    let planned =
-        tasks::spawn_blocking(move || plan::deployment(&inputs.0, inputs.1, inputs.2, inputs.0.at));
-    // The deployment reports why it is refused.
-    let Ok(plan) = planned
-        .await
-        .map_err(|error| EngineError::internal(&error))?
-    else {
+    let Some(plan) = plan_of(&state, stack, options).await? else {
         return Ok(Vec::new());
     };
     let deliveries = deliveries(&state, &plan, stack, &options.pins);

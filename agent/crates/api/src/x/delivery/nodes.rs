@@ -1,4 +1,4 @@
-//! Asks every node about its pulls and its disk, and prunes images across the cluster.
+//! Asks nodes about their pulls and their disks, and prunes images across the cluster.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,12 +10,14 @@ use tokio::time::timeout;
 use wharfie_api_types::x::image::{NodeDiskUsage, NodePrune, NodeResult};
 use wharfie_builder::PruneSelection;
 use wharfie_image::Image;
+use wharfie_model::id::NodeId;
 
-use super::gc;
+use super::{deployment, gc};
 use crate::Context;
 use crate::docker::prune::unused_images;
-use crate::error::EngineError;
+use crate::error::{EngineError, bad_request};
 use crate::proxy::{self, Target};
+use crate::request::ApiRequest;
 
 /// A silent node must not freeze the progress of the others.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -25,8 +27,18 @@ async fn on_each<'a, T>(
     context: &Context,
     ask: impl Fn(Option<Target>) -> BoxFuture<'a, Result<T, EngineError>>,
 ) -> Vec<NodeResult<T>> {
+    let is_cluster = context.state().nodes.len() > 1;
+    on_some(context, |_| is_cluster, ask).await
+}
+
+/// Like [`on_each`], for the selected nodes.
+async fn on_some<'a, T>(
+    context: &Context,
+    is_selected: impl Fn(&NodeId) -> bool,
+    ask: impl Fn(Option<Target>) -> BoxFuture<'a, Result<T, EngineError>>,
+) -> Vec<NodeResult<T>> {
     let (state, mut requests) = (context.state(), Vec::new());
-    for node in state.nodes.values().filter(|_| state.nodes.len() > 1) {
+    for node in state.nodes.values().filter(|node| is_selected(&node.id)) {
         let target = proxy::node_target(context, &state, &node.id);
         let request = (target.is_some() || node.id == context.node).then(|| ask(target));
         let node = node.name().to_owned();
@@ -56,8 +68,16 @@ async fn on_each<'a, T>(
     results
 }
 
-/// `GET /x/images/pulls`
-pub(in crate::x) async fn pulls(context: &Context) -> Vec<NodeResult<Vec<PullStatus>>> {
+/// `GET /x/images/pulls?stack=`
+///
+/// Every waiting `up` sends this several times a second, so its cost must not grow with the cluster.
+pub(in crate::x) async fn pulls(
+    context: &Context,
+    request: &ApiRequest,
+) -> Result<Vec<NodeResult<Vec<PullStatus>>>, EngineError> {
+    let stack = request.params.get("stack");
+    let stack = stack.ok_or_else(|| bad_request("the parameter `stack` is required"))?;
+    let recipients = deployment::recipients(&context.state(), stack).await?;
     let ask = |target: Option<Target>| async move {
         let Some(target) = target else {
             return Ok(context.puller.status().await);
@@ -69,7 +89,8 @@ pub(in crate::x) async fn pulls(context: &Context) -> Vec<NodeResult<Vec<PullSta
         .await;
         response.map_err(|_| EngineError::Unavailable("the node is not responding".to_owned()))?
     };
-    on_each(context, |target| ask(target).boxed()).await
+    let is_recipient = |node: &NodeId| recipients.contains(node);
+    Ok(on_some(context, is_recipient, |target| ask(target).boxed()).await)
 }
 
 /// `GET /x/images/usage`
