@@ -25,7 +25,7 @@ pub(crate) use parts::AssignmentInputs;
 pub use publisher::{AssignmentPublisher, PublishedAssignments};
 
 pub use http::given_certificate;
-pub use labels::labels;
+pub use labels::{labels, project_label};
 pub use placeholders::filled_container;
 pub(crate) use placeholders::{filled_for_slot, template_inputs};
 pub use published::{Backend, ServedRoute, served_routes};

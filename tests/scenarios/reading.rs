@@ -1,6 +1,9 @@
 //! Checks that every manager shows what one manager has confirmed, and that none presents stale
-//! data as current.
+//! data as current. A read asks only the nodes that it concerns.
 
+use serde_json::Value;
+
+use crate::support::Host;
 use crate::support::cluster::{Cluster, secs};
 
 #[test]
@@ -66,4 +69,75 @@ fn a_partitioned_leader_says_that_its_data_is_stale() {
             .ok_or_else(|| shown.to_string())
     });
     assert_eq!(shown.0.matches("warning").count(), 1, "{}", shown.0);
+}
+
+/// Starts two projects on a worker each, and a container that only claims to be in the first.
+fn two_projects() -> Cluster {
+    let cluster = Cluster::of(1, 2);
+    let host = cluster.host(0);
+    for (project, node) in [("one", "node1"), ("two", "node2")] {
+        host.compose(project, &service_on(node), "up -d").succeeds();
+    }
+    host.wharfie(
+        "container create --name plain --label com.docker.compose.project=one busybox:1.35 true",
+    )
+    .succeeds();
+    cluster
+}
+
+fn service_on(node: &str) -> String {
+    format!(
+        "services: {{web: {{image: 'busybox:1.35', init: true, command: sleep 9999, \
+         deploy: {{placement: {{constraints: [node.hostname == {node}]}}}}}}}}"
+    )
+}
+
+fn get(host: &Host, path: &str, parameter: &str) -> Vec<Value> {
+    let socket = host.path("run/wharfie.sock");
+    let ran = host.shell(&format!(
+        "curl -sfG --max-time 30 --unix-socket {} --data-urlencode '{parameter}' 'http://node{path}'",
+        socket.display()
+    ));
+    serde_json::from_str(&ran.succeeds().stdout).unwrap()
+}
+
+#[test]
+fn commands_for_one_project_leave_the_nodes_of_others_alone() {
+    const ROUNDS: u64 = 20;
+    let cluster = two_projects();
+    let host = cluster.host(0);
+    // tcpPassiveOpens of RFC 4022.
+    let accepted = || -> u64 {
+        let line = "awk '/^Tcp: [0-9]/ { print $7 }' /proc/net/snmp";
+        let count = cluster.host(2).shell(line).succeeds().stdout;
+        count.trim().parse().unwrap()
+    };
+    let before = accepted();
+    for _ in 0..ROUNDS {
+        for words in ["ps", "up -d"] {
+            host.compose("one", &service_on("node1"), words).succeeds();
+        }
+        assert!(get(host, "/x/images/pulls", "stack=one").is_empty());
+    }
+    // The manager may still be handing out a copy of the image.
+    let connections = accepted() - before;
+    assert!(connections < ROUNDS, "{connections} connections");
+}
+
+#[test]
+fn the_filter_for_a_project_agrees_with_the_labels_of_all_containers() {
+    const LABEL: &str = "com.docker.compose.project";
+    let cluster = two_projects();
+    let list = |filters: &str| {
+        let parameter = format!("filters={filters}");
+        get(cluster.host(0), "/containers/json?all=1", &parameter)
+    };
+    let all = list("{}");
+    for (project, count) in [("one", 2), ("two", 1), ("none", 0)] {
+        let filtered = list(&format!(r#"{{"label":["{LABEL}={project}"]}}"#));
+        let filtered = Vec::from_iter(filtered.iter().map(|row| &row["Id"]));
+        let labeled = all.iter().filter(|row| row["Labels"][LABEL] == project);
+        assert_eq!(filtered, Vec::from_iter(labeled.map(|row| &row["Id"])));
+        assert_eq!(filtered.len(), count, "{project}");
+    }
 }

@@ -5,7 +5,9 @@
 use std::collections::BTreeMap;
 
 use wharfie_model::id::NO_STACK;
-use wharfie_model::service::{Dependency, DependencyCondition, STACK_LABEL, Service, ServiceSpec};
+use wharfie_model::service::{
+    Dependency, DependencyCondition, PROJECT_LABEL, STACK_LABEL, Service, ServiceSpec,
+};
 use wharfie_model::sha256::Sha256;
 use wharfie_model::stack::COMPOSE_VERSION;
 use wharfie_model::task::Task;
@@ -53,6 +55,13 @@ pub fn labels(
         compose("project.config_files", record.config_files.join(","));
     }
     labels
+}
+
+/// Returns the project in a container's [`labels`], without computing the others.
+pub fn project_label<'a>(service: &'a Service, spec: &'a ServiceSpec) -> Option<&'a String> {
+    let is_labeled_here = !service.is_from_docker_compose();
+    let stack = service.stack.as_ref().filter(|_| is_labeled_here);
+    stack.or_else(|| spec.container.labels.get(PROJECT_LABEL))
 }
 
 /// Returns the configuration hash, which changes if and only if the containers must be recreated.

@@ -178,11 +178,15 @@ async fn start(
 /// Has every image at once, and no activity. While `up` waits, its manager asks the stack's nodes for their pulls and errors,
 /// and that response stays open.
 fn respond(path: &str) -> BoxFuture<'static, Response<Body>> {
-    let body = if path.ends_with("/x/host/images/prefetch") {
-        Body::from("null")
-    } else {
-        let line = futures::stream::iter([Ok::<_, std::io::Error>("{}\n")]);
-        Body::from_stream(line.chain(futures::stream::pending()))
+    let body = match path.trim_start_matches(proxy::PREFIX) {
+        "x/host/images/prefetch" => Body::from("null"),
+        "x/host/containers" => Body::from("{}"),
+        "x/host/images/pulls" => Body::from("[]"),
+        path if path.starts_with("x/host/stacks/") => {
+            let line = futures::stream::iter([Ok::<_, std::io::Error>("{}\n")]);
+            Body::from_stream(line.chain(futures::stream::pending()))
+        }
+        path => panic!("a simulated worker cannot answer {path}"),
     };
     Box::pin(async { Response::new(body) })
 }

@@ -3,10 +3,12 @@
 use std::cmp::Ordering;
 use std::ops::RangeInclusive;
 
+use scheduler::assignment::project_label;
 use wharfie_model::container::NetworkMode;
+use wharfie_model::service::PROJECT_LABEL;
 
 use super::inspect::{self, View};
-use super::lookup;
+use super::lookup::{self, ContainerRef};
 use super::network_ids::predefined_id;
 use super::phase::{Phase, known_health, shown_exit_code};
 use crate::Context;
@@ -37,6 +39,17 @@ pub(super) fn read(context: &Context, request: &ApiRequest) -> Result<Filters, E
         lookup::container(&context.state(), other)?;
     }
     Ok(filters)
+}
+
+/// Returns whether the container belongs to another project than the filters ask for. Unlike [`matches()`], this needs
+/// no details from the container's host.
+pub(super) fn excludes_project(filters: &Filters, container: &ContainerRef) -> bool {
+    // A container without the label may have it from its image.
+    let Some(own) = project_label(&container.service, container.spec()) else {
+        return false;
+    };
+    let mut pairs = (filters.values("label").iter()).filter_map(|filter| filter.split_once('='));
+    pairs.any(|(key, project)| key == PROJECT_LABEL && project != own)
 }
 
 /// Applies all filters except `name`.

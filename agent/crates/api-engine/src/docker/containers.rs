@@ -60,6 +60,8 @@ pub async fn list(context: &Context, request: &ApiRequest) -> ApiResult {
     if (filters.values("label").iter()).any(|label| label == "com.docker.compose.config-hash") {
         containers.retain(|container| !slot::is_unprepared_successor(&state, &container.task));
     }
+    // A command for one project must not wait for the nodes of all others.
+    containers.retain(|container| !container_filters::excludes_project(&filters, container));
     // Every `up` sends this filter. Reading a container's freezer state is much faster than reading
     // its details.
     if filters.values("status") == ["paused"] {
