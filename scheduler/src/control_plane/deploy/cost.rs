@@ -130,10 +130,9 @@ impl<'a> Definitions<'a> {
 
     fn per_container(&self, spec: &ServiceSpec) -> u64 {
         let labels = content_template::bytes_of(self.labels(spec));
-        let json = as_json(spec);
-        let templates = templates(&json).into_iter();
-        let budgets = templates.map(|text| content_template::string_budget(text, labels));
-        let definition = json.to_string().len() + budgets.sum::<usize>();
+        let (bytes, templates) = size_and_templates(spec);
+        let budget = |text: &String| content_template::string_budget(text, labels);
+        let definition = bytes + templates.iter().map(budget).sum::<usize>();
         let files = Vec::from_iter(self.granted(spec));
         let inputs = files.iter().map(|it| content(it).len()).sum::<usize>();
         let inputs = inputs + labels + definition;
@@ -150,8 +149,8 @@ impl<'a> Definitions<'a> {
             reason,
         };
         let data = ContainerData::sample(self.labels(spec).clone());
-        for text in templates(&as_json(spec)) {
-            content_template::try_fill(text, &data).map_err(|limit| {
+        for text in size_and_templates(spec).1 {
+            content_template::try_fill(&text, &data).map_err(|limit| {
                 let start: String = text.chars().take(40).collect();
                 refuse(
                     format!("the value that begins with {start:?}"),
@@ -201,8 +200,19 @@ fn content(spec: &ContentSpec) -> &[u8] {
     spec.content.as_deref().unwrap_or_default()
 }
 
-fn as_json(spec: &ServiceSpec) -> Value {
-    wharfie_model::sorted_json::to_value(spec)
+/// Returns the size of a definition in bytes, and its [`templates`].
+fn size_and_templates(spec: &ServiceSpec) -> (usize, Vec<String>) {
+    // Every `up` measures every service, and building the tree of values takes most of that time.
+    match serde_json::to_string(spec) {
+        Ok(text) if !text.contains("{{") => (text.len(), Vec::new()),
+        Ok(_) | Err(_) => search(spec),
+    }
+}
+
+fn search(spec: &ServiceSpec) -> (usize, Vec<String>) {
+    let json = wharfie_model::sorted_json::to_value(spec);
+    let templates = templates(&json).into_iter().map(str::to_owned);
+    (json.to_string().len(), templates.collect())
 }
 
 /// Returns the templates in all attributes, so that one that is expanded in the future cannot be forgotten here.
@@ -212,5 +222,29 @@ fn templates(value: &Value) -> Vec<&str> {
         Value::Array(items) => items.iter().flat_map(templates).collect(),
         Value::Object(fields) => fields.values().flat_map(templates).collect(),
         _ => Vec::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn skipping_the_search_changes_no_result() {
+        for (value, count) in [
+            ("plain", 0),
+            ("{ {\"escaped\n", 0),
+            ("{{ for another program }}", 0),
+            ("{{.Task.Slot}}", 1),
+            ("a\"{{.Node.Hostname}}", 1),
+        ] {
+            let spec = ServiceSpec {
+                labels: [("key".to_owned(), value.to_owned())].into(),
+                ..ServiceSpec::default()
+            };
+            let found = size_and_templates(&spec);
+            assert_eq!(found, search(&spec), "{value}");
+            assert_eq!(found.1.len(), count, "{value}");
+        }
     }
 }
