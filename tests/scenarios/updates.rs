@@ -649,6 +649,10 @@ fn an_update_that_is_rolled_back_or_stopped_halfway_is_not_a_success() {
         .says("it was stopped before its update had completed")
         .says("wharfie rollback web");
     host.wharfie("-p app rollout status").says("stopped");
+    let history = host.wharfie("-p app rollout history").succeeds();
+    history.says("canceled: web: it was stopped");
+    let alerts = host.wharfie("alert ls").succeeds();
+    alerts.never_says("The update of stack");
     host.wharfie("-p app down -t0").succeeds();
     host.leaves_nothing();
 }

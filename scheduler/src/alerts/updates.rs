@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use wharfie_model::alert::Alert;
 use wharfie_model::deployment::{Deployment, DeploymentOutcome};
-use wharfie_model::rollout::{RolloutPhase, RolloutReason};
+use wharfie_model::rollout::RolloutPhase;
 
 use super::alert;
 use crate::operations;
@@ -67,7 +67,7 @@ fn still_paused(state: &State, stack: &str) -> Option<Alert> {
         matches!(
             rollout.phase,
             RolloutPhase::Paused | RolloutPhase::RollbackPaused
-        ) && rollout.reason != RolloutReason::PausedByUser
+        ) && !rollout.reason.is_request()
     })?;
     let reason = format!("{}: {}", service.spec.name, service.rollout.reason);
     Some(failure(stack, &reason))

@@ -17,7 +17,7 @@ use wharfie_model::container::HealthTest;
 use wharfie_model::id::ContainerId;
 use wharfie_model::network::Network;
 use wharfie_model::node::{Node, NodeState, NodeStatus};
-use wharfie_model::rollout::{RolloutPhase, RolloutReason};
+use wharfie_model::rollout::RolloutPhase;
 use wharfie_model::service::{DependencyCondition, Service, ServiceMode};
 use wharfie_model::task::{DesiredState, Task, TaskState};
 use wharfie_model::volume::Volume;
@@ -520,9 +520,7 @@ fn is_beside_canaries(service: &Service) -> bool {
 fn paused(state: &State, service: &Service) -> Option<PhaseAndReason> {
     let what = match service.rollout.phase {
         _ if super::rollout::holds_nothing_back(state, service) => return None,
-        RolloutPhase::Paused if service.rollout.reason == RolloutReason::PausedByUser => {
-            "update is paused"
-        }
+        RolloutPhase::Paused if service.rollout.reason.is_request() => "update is paused",
         RolloutPhase::Paused => "update failed",
         RolloutPhase::RollbackPaused => "rollback is paused",
         RolloutPhase::Deploying

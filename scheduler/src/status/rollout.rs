@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use wharfie_model::rollout::{RolloutPhase, RolloutReason};
+use wharfie_model::rollout::RolloutPhase;
 use wharfie_model::service::Service;
 use wharfie_model::task::{DesiredState, Task, TaskState};
 use wharfie_model::time::Timestamp;
@@ -21,7 +21,7 @@ pub struct RolloutStatus {
     pub phase: RolloutPhase,
     /// Reason for a pause, a rollback or a partial success; otherwise empty.
     pub reason: String,
-    /// Whether a user has asked for the pause.
+    /// Whether a user has paused the update, or has stopped the service during it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_paused_by_user: bool,
     pub started_at: Timestamp,
@@ -78,7 +78,7 @@ pub(super) fn of(state: &State, service: &Service) -> Option<RolloutStatus> {
     let progress = progress(state, service);
     let (updated, total) = (progress.updated, progress.total);
     let reason = &rollout.reason;
-    let is_paused_by_user = *reason == RolloutReason::PausedByUser;
+    let is_paused_by_user = rollout.phase == RolloutPhase::Paused && reason.is_request();
     let promoted_at = progress
         .next_at
         .filter(|_| rollout.phase == RolloutPhase::Canary);

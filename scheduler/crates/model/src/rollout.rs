@@ -29,6 +29,8 @@ pub enum RolloutReason {
     #[default]
     None,
     PausedByUser,
+    /// A user has stopped the service during its update.
+    StoppedByUser,
     RolledBackByUser,
     /// Something has failed, or has kept the update from completing. The text is only displayed.
     Failure(String),
@@ -38,7 +40,7 @@ impl RolloutReason {
     /// Returns whether a user has asked for the pause or the rollback.
     pub fn is_request(&self) -> bool {
         match self {
-            Self::PausedByUser | Self::RolledBackByUser => true,
+            Self::PausedByUser | Self::StoppedByUser | Self::RolledBackByUser => true,
             Self::None | Self::Failure(_) => false,
         }
     }
@@ -49,6 +51,7 @@ impl fmt::Display for RolloutReason {
         f.write_str(match self {
             Self::None => "",
             Self::PausedByUser => "by the user",
+            Self::StoppedByUser => "it was stopped before its update had completed",
             Self::RolledBackByUser => "requested by the user",
             Self::Failure(text) => text,
         })

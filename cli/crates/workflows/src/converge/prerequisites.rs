@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use scheduler::status::{ContainerStatus, ServicePhase, ServiceStatus, StackStatus};
+use wharfie_model::rollout::RolloutPhase;
 use wharfie_model::task::{DesiredState, TaskState};
 
 use super::{Convergence, Goal, UnretriedMigrations, reached};
@@ -78,13 +79,13 @@ impl<'a> Prerequisites<'a> {
         }
     }
 
-    /// Returns warnings about the earlier failures that the command has left as they were.
+    /// Returns warnings about the earlier failures and pauses that the command has left as they were.
     pub(crate) fn warnings(&self, stack: &StackStatus) -> Vec<String> {
         let was_paused = |name: &String| {
             (self.before.services.iter())
                 .filter(|service| service.name == *name)
                 .filter_map(|service| service.rollout.as_ref())
-                .any(|rollout| rollout.is_paused_by_failure())
+                .any(|rollout| rollout.phase == RolloutPhase::Paused)
         };
         let is_kept = |it: &ContainerStatus| !it.current && it.desired == DesiredState::Running;
         let paused = (stack.services.iter())

@@ -151,8 +151,7 @@ pub fn pause_before_stop(draft: &mut Draft<'_>, service: &Service) {
         })
     });
     if service.rollout.phase == RolloutPhase::Updating && has_old_container {
-        let reason = "it was stopped before its update had completed";
-        pause(draft, service, RolloutReason::Failure(reason.to_owned()));
+        pause(draft, service, RolloutReason::StoppedByUser);
     }
 }
 
