@@ -134,6 +134,14 @@ impl Clients {
             else {
                 continue;
             };
+            // An update that began with several replicas and no virtual IP has given the successor its own address (N2).
+            let row = slot.and_then(|slot| state.slot(&service.id, slot));
+            if row.is_some_and(|row| row.successor.is_some())
+                && !service.virtual_addresses.contains_key(&network.id)
+                && !self.held.contains_key(&name)
+            {
+                continue;
+            }
             let held = self.held.entry(name).or_default();
             held.retain(|address| !addresses.contains(address));
             // A static address takes precedence over any promise.
