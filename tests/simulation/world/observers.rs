@@ -91,6 +91,7 @@ impl World {
         options.host_paths = Some(Survey {
             origin: node(host),
             is_remote: false,
+            revision: manager.state().version,
             found: (responsive.map(|other| (node(other), listing(other)))).collect(),
             paths,
         });

@@ -37,6 +37,9 @@ pub enum Data {
 pub struct DataRecord {
     pub data: Data,
     pub copies: Copies,
+    /// The first revision of the state that has these copies.
+    #[serde(default)]
+    pub revision: u64,
 }
 
 impl Data {

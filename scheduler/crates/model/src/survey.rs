@@ -19,6 +19,8 @@ pub struct Survey {
     /// Whether the user is on another machine than that node, and so cannot see its files.
     #[serde(default)]
     pub is_remote: bool,
+    /// The revision of the state before the nodes were asked.
+    pub revision: u64,
     /// The paths that the nodes were asked about.
     pub paths: BTreeSet<String>,
     /// Nodes that did not respond are absent.
@@ -26,6 +28,14 @@ pub struct Survey {
 }
 
 impl Survey {
+    /// Drops the responses about a path, as if the nodes had not been asked about it.
+    pub fn forget(&mut self, path: &str) {
+        self.paths.remove(path);
+        for listing in self.found.values_mut() {
+            listing.remove(path);
+        }
+    }
+
     /// Returns the nodes with files at a path.
     pub fn holders(&self, path: &str) -> BTreeSet<NodeId> {
         let holders = self.found.keys().filter(|node| self.has_files(node, path));

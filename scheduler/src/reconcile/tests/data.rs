@@ -59,6 +59,11 @@ fn deploy(
     services: &str,
     files: &str,
 ) -> Result<(), CommandError> {
+    fleet.command(surveyed(fleet, name, directory, services, files))
+}
+
+/// Returns a deployment with the responses that the nodes give now.
+fn surveyed(fleet: &Fleet, name: &str, directory: &str, services: &str, files: &str) -> Command {
     let mut stack = stack(name, &services.replace("anonymous", ""));
     stack.working_dir = directory.to_owned();
     if let Some(volume) = stack.volumes.get_mut("disk") {
@@ -77,6 +82,7 @@ fn deploy(
     let survey = Survey {
         origin: NodeId::new("n1"),
         is_remote: false,
+        revision: fleet.state.version,
         paths: paths_of(&fleet.state, &stack),
         found: responsive.map(|node| of(&node.id)).collect(),
     };
@@ -84,7 +90,7 @@ fn deploy(
         host_paths: Some(survey),
         ..DeployOptions::default()
     };
-    fleet.command(Command::Deploy { stack, options })
+    Command::Deploy { stack, options }
 }
 
 /// Sets up two nodes after `down` of a stack that wrote to `/shop/data` on `n2`.
@@ -1083,6 +1089,34 @@ fn a_volume_does_not_move_away_from_the_other_data_of_its_container() {
         let left = left_behind(&fleet.state, &["shop_data".to_owned()], &NodeId::new("n2"));
         assert_eq!(left.unwrap().1.name(), name);
     }
+}
+
+#[test]
+fn a_survey_from_before_the_removal_of_a_node_does_not_hide_the_loss() {
+    for mount in ["reads", "writes"] {
+        let mut fleet = Fleet::new("n1\nn2\nn3");
+        up(&mut fleet, "db v1 writes /shop/data", "n2:/shop/data");
+        let text = format!("db v2 {mount} /shop/data");
+        let pending = surveyed(&fleet, "shop", "/shop", &text, "n2:/shop/data");
+        remove_node(&mut fleet, "n2", Force::Yes).unwrap();
+        run(&mut fleet, pending).unwrap();
+        up(&mut fleet, "db v3 writes /shop/data", "");
+        assert_eq!(fleet.serving("db"), "", "{mount}");
+        shows(&fleet, "was lost on node n2");
+    }
+}
+
+#[test]
+fn a_survey_from_before_the_creation_of_a_path_does_not_report_it_missing() {
+    let mut fleet = Fleet::new("n1\nn2");
+    let text = |version| format!("db {version} writes /shop/data on node.hostname==n2");
+    let pending = surveyed(&fleet, "shop", "/shop", &text("v2"), "");
+    up(&mut fleet, &text("v1"), "");
+    run(&mut fleet, pending).unwrap();
+    fleet.run(30);
+    assert_eq!(fleet.serving("db"), "1:v2");
+    let error = try_up(&mut fleet, "shop", "/shop", &text("v3"), "").unwrap_err();
+    assert!(error.to_string().contains("no longer exists"), "{error}");
 }
 
 #[test]

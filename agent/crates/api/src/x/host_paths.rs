@@ -61,10 +61,10 @@ pub(super) async fn survey(context: &Context, stack: &Stack, is_remote: bool) ->
 
 /// Asks all responsive nodes about these paths.
 pub(super) async fn survey_of(context: &Context, paths: BTreeSet<String>) -> Survey {
+    let state = context.state();
     let nodes: Vec<NodeId> = if paths.is_empty() {
         Vec::new()
     } else {
-        let state = context.state();
         let nodes = state.nodes.values();
         let responsive =
             nodes.filter(|node| node.id == context.node || node.state() == NodeState::Ready);
@@ -79,6 +79,7 @@ pub(super) async fn survey_of(context: &Context, paths: BTreeSet<String>) -> Sur
     Survey {
         origin: context.node.clone(),
         is_remote: false,
+        revision: state.version,
         paths,
         found: answers.into_iter().flatten().collect(),
     }

@@ -8,10 +8,9 @@
 //! ```
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use wharfie_model::copies::Copies;
-use wharfie_model::data::{Data, DataRecord};
+use wharfie_model::data::Data;
 use wharfie_model::id::NodeId;
 use wharfie_model::node::NodeStatus;
 use wharfie_model::task::{DesiredState, Task, TaskState, TaskStatus};
@@ -20,7 +19,7 @@ use wharfie_model::time::Timestamp;
 use super::{anonymous_volumes, awaited, inventory, records};
 use crate::reconcile::data::records::unowned;
 use crate::reconcile::slot;
-use crate::state::{Change, Draft, State};
+use crate::state::{Draft, State};
 
 /// Applies the container names that a node reports, each with the creation time of the container
 /// that last had the volumes.
@@ -70,8 +69,8 @@ pub fn adopt(draft: &mut Draft<'_>, name: &str, node: &NodeId) {
     let data = task
         .as_deref()
         .map_or_else(|| unowned(name), anonymous_volumes);
-    let copies = Copies::expected_on(node, draft.now);
-    draft.push(Change::SetData(Arc::new(DataRecord { data, copies })));
+    let expected = Copies::expected_on(node, draft.now);
+    records::change(draft, data, |copies| *copies = expected);
     if let Some(task) = task {
         relocate(draft, &task, node);
     }

@@ -135,7 +135,7 @@ pub(super) fn outlive_stacks(state: &State) -> bool {
 
 /// Drops the records of a removed stack that the next deployment can rediscover.
 pub(crate) fn forget(draft: &mut Draft<'_>, stack: &str) {
-    records::forget(draft, |state, DataRecord { data, copies }| {
+    records::forget(draft, |state, DataRecord { data, copies, .. }| {
         matches!(data, Data::HostPath { stack: owner, .. } if owner == stack)
             && (!copies.is_bound() || !copies.is_lost() && !outlive_stacks(state))
     });

@@ -71,7 +71,12 @@ pub fn change(draft: &mut Draft<'_>, data: Data, change: impl FnOnce(&mut Copies
     draft.push(if copies == Copies::default() {
         Change::RemoveData(data.key())
     } else {
-        Change::SetData(Arc::new(DataRecord { data, copies }))
+        let revision = draft.state().version + 1;
+        Change::SetData(Arc::new(DataRecord {
+            data,
+            copies,
+            revision,
+        }))
     });
 }
 

@@ -164,6 +164,8 @@ pub fn record(
     selected: &BTreeSet<String>,
     survey: Option<&Survey>,
 ) -> Result<(), HostPathError> {
+    let survey = survey.map(|survey| without_outdated(draft.state(), &stack.name, survey));
+    let survey = survey.as_ref();
     let mut paths = BTreeSet::new();
     let (mut checked, mut written) = (BTreeSet::new(), BTreeSet::new());
     for service in draft.state().stack_services(&stack.name) {
@@ -217,6 +219,22 @@ pub fn record(
         devices::record(draft, stack, survey);
     }
     Ok(())
+}
+
+/// Drops the responses about paths whose data has been created, moved or lost since the nodes were asked. A deployment
+/// may wait long for its images, and an earlier one goes on meanwhile.
+fn without_outdated(state: &State, stack: &str, survey: &Survey) -> Survey {
+    let mut survey = survey.clone();
+    for record in state.data.values() {
+        if let Data::HostPath { stack: owner, path } = &record.data
+            && owner == stack
+            && record.revision > survey.revision
+            && record.copies.is_bound()
+        {
+            survey.forget(path);
+        }
+    }
+    survey
 }
 
 /// Checks the paths of a one-off container of a service.
