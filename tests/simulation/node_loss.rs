@@ -137,9 +137,14 @@ pub(crate) fn has_failed_deployment(world: &World) -> bool {
         .any(|service| has_rejected_task(state, service) || is_paused_by_fault(state, service))
 }
 
+/// An earlier version does not count while an update is going to replace it. Each `up` would repeat the migrations that
+/// this update waits for.
 fn has_rejected_task(state: &State, service: &Service) -> bool {
     let mut tasks = state.slots(&service.id).values();
-    tasks.any(|task| task.status.state == TaskState::Rejected)
+    tasks.any(|task| {
+        task.status.state == TaskState::Rejected
+            && (task.version == service.version || service.rollout.has_ended())
+    })
 }
 
 /// Returns whether a task of the update ended because its host lost power, or needed a node that had
