@@ -1,7 +1,7 @@
 //! Containers that share a namespace or volumes stay on the same node, through moves and updates.
 
 use wharfie_model::id::NodeId;
-use wharfie_model::task::{Task, TaskStatus};
+use wharfie_model::task::{Task, TaskState, TaskStatus};
 
 use super::fleet::Fleet;
 use crate::control_plane::CommandError;
@@ -69,6 +69,22 @@ fn containers_that_must_share_a_node_move_together() {
             assert_eq!(fleet.serving(service), "1:v1", "{services}: {volumes}");
         }
     }
+}
+
+#[test]
+fn a_sidecar_stays_with_an_owner_that_crashes_beside_its_successor() {
+    let file =
+        |version| format!("vpn {version} restart always start-first monitor 60\napp a1 inside vpn");
+    let mut fleet = on_first_node(&file("v1"));
+    fleet.up(&file("v2 on node.hostname==n2"));
+    let (owner, sidecar) = (fleet.task("v1"), fleet.task("a1").container.clone());
+    let crash = TaskStatus::new(TaskState::Failed, fleet.now, "exit code 1");
+    fleet.change(|_| vec![Change::Observe(owner.id.clone(), Box::new(crash))]);
+    fleet.run(10);
+    let now = slot::named(&fleet.state, "shop-app-1").unwrap();
+    assert_eq!(now.container, sidecar, "{}", fleet.details());
+    fleet.run(120);
+    assert_eq!(fleet.shown(), "n1: | n2: app.1 vpn.1 | n3:");
 }
 
 #[test]

@@ -134,7 +134,10 @@ fn counterpart<'a>(
 /// Returns the container of another version that keeps running until `last` is accepted.
 fn still_running<'a>(state: &'a State, last: &Task) -> Option<&'a Arc<Task>> {
     let old = slot::owner_of(state, state.slot(&last.service, last.slot)?)?;
-    let runs = old.desired == DesiredState::Running && !old.status.state.is_terminal();
+    // A server that has exited is about to be restarted or replaced, and must not send its sharers back and forth.
+    let has_finished =
+        old.status.state.is_terminal() && slot::runs_once(state, state.service_of(old)?);
+    let runs = old.desired == DesiredState::Running && !has_finished;
     (runs && old.version != last.version).then_some(old)
 }
 
