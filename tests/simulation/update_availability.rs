@@ -8,6 +8,7 @@
 //! Containers that are unhealthy, restarted, on a node that is down or drained, or surplus stop for
 //! other reasons. So do the users of a volume that is being copied, or of a network that is replaced,
 //! and a sidecar whose restart has become a move, because the container that it joins is on another node now.
+//! A sidecar whose namespace has ended with a crash of that container serves nobody.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -139,6 +140,7 @@ fn stops_for_update(state: &State, service: &Service, task: &Task) -> bool {
         && state.volumes.values().all(|volume| volume.copy.is_none())
         && !loses_network
         && task.stopped_as_unhealthy.is_none()
+        && !task.status.stale_namespace
         && service.removal.is_none()
         && !service.is_job()
         && !service.is_standalone()
