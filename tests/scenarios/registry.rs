@@ -229,6 +229,10 @@ fn a_service_follows_its_image() {
     let file = "services: {web: {image: '127.0.0.1:5000/app:1', init: true, command: sleep 1000000, x-wharfie: {follow: 1s}}}";
     host.compose("shop", file, "up -d").succeeds();
     host.exec("shop", "web", "cat /marker").says("first");
+    // The image that `up` has pulled is not new.
+    std::thread::sleep(std::time::Duration::from_secs(2));
+    let history = host.wharfie("-p shop rollout history");
+    history.succeeds().never_says("new image");
     registry.push(&host, "app", "1", "second");
     eventually("the new image runs", || {
         let marker = host.exec("shop", "web", "cat /marker").stdout;

@@ -134,8 +134,10 @@ pub(super) async fn resolve_all(
             };
             // Containers report only their own image, so the next deployment needs a pin to compare with. If the registry
             // fails, the container reports the error when it pulls.
-            // The pin also tells where the image keeps data.
-            let needs_pin = is_mounted || outside_snapshots::needs_image_volumes(stack, service);
+            // The pin also tells where the image keeps data, and whether a followed image has changed.
+            let needs_pin = is_mounted
+                || service.policy.follow.is_some()
+                || outside_snapshots::needs_image_volumes(stack, service);
             if needs_pin && pin.is_none() && resolution.known.is_none() && state.nodes.len() <= 1 {
                 pin = ask_registry(context, &resolution)
                     .await
