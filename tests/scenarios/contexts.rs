@@ -167,7 +167,10 @@ fn a_project_is_built_run_and_watched_from_afar() {
 
     // Each log is a session of its own, and sshd allows ten in one login.
     laptop.run("wharfie scale web=12").succeeds();
-    let logs = laptop.run("timeout 5 wharfie logs -f");
+    let followed = "wharfie logs -f >../logs & trap 'kill $!' EXIT
+        for try in $(seq 200); do [ $(sort -u ../logs | wc -l) = 12 ] && break; sleep 0.2; done
+        cat ../logs";
+    let logs = laptop.run(&format!("{{ touch ../logs; {followed}; }}"));
     let containers = BTreeSet::from_iter(logs.stdout.lines());
     assert_eq!(containers.len(), 12, "{logs}");
     assert_eq!(logs.stderr, "");
