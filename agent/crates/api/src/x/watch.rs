@@ -5,6 +5,7 @@
 
 mod node_activity;
 
+use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -95,7 +96,7 @@ async fn send_changes(
         let coalesce = COALESCE_INTERVAL.max(COALESCE_INTERVAL_PER_NODE * state.nodes.len() as u32);
         drop(state);
         let now = Instant::now();
-        if must_send(sent.as_ref(), &status, now) {
+        if must_send(sent.as_ref(), &mut status, now) {
             if body_tx.send(&status).await.is_err() {
                 return;
             }
@@ -124,16 +125,40 @@ async fn send_changes(
 
 /// Returns whether the status differs from the last one sent. If only the revision differs, the
 /// status is delayed by [`REVISION_INTERVAL`].
-fn must_send(sent: Option<&(StackStatus, Instant)>, status: &StackStatus, now: Instant) -> bool {
+fn must_send(
+    sent: Option<&(StackStatus, Instant)>,
+    status: &mut StackStatus,
+    now: Instant,
+) -> bool {
     let Some((last, sent_at)) = sent else {
         return true;
     };
-    let is_same = last.removing_networks == status.removing_networks
-        && last.operation_errors == status.operation_errors
-        && last.has_down_nodes == status.has_down_nodes
-        && last.services == status.services
-        && last.networks == status.networks
-        && last.volumes == status.volumes
-        && last.pulls == status.pulls;
-    !is_same || (last.revision < status.revision && now - *sent_at >= REVISION_INTERVAL)
+    let is_due = last.revision < status.revision && now - *sent_at >= REVISION_INTERVAL;
+    let revision = mem::replace(&mut status.revision, last.revision);
+    let differs = status != last;
+    status.revision = revision;
+    differs || is_due
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_new_revision_is_delayed() {
+        let sent = (StackStatus::default(), Instant::now());
+        let mut status = StackStatus {
+            revision: 1,
+            ..StackStatus::default()
+        };
+        assert!(!must_send(Some(&sent), &mut status, sent.1));
+        assert!(must_send(
+            Some(&sent),
+            &mut status,
+            sent.1 + REVISION_INTERVAL
+        ));
+        status.has_pending_deployment = true;
+        assert!(must_send(Some(&sent), &mut status, sent.1));
+        assert_eq!(status.revision, 1);
+    }
 }
