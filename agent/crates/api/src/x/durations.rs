@@ -18,6 +18,20 @@ const MAX_SECONDS: u64 = i64::MAX.unsigned_abs() / 1_000_000_000;
 ///
 /// Returns a 400 error that names the attribute.
 pub(super) fn check(definition: &impl Serialize) -> Result<(), EngineError> {
+    // Every `up` is checked, and building the tree of values takes most of that time.
+    match serde_json::to_string(definition) {
+        Ok(text) if !has_long_seconds(&text) => Ok(()),
+        Ok(_) | Err(_) => search(definition),
+    }
+}
+
+/// Returns whether a number of seconds has as many digits as the limit, or more.
+fn has_long_seconds(json: &str) -> bool {
+    let digits = |rest: &str| rest.bytes().take_while(u8::is_ascii_digit).count();
+    (json.split("\"secs\":").skip(1)).any(|rest| digits(rest) > MAX_SECONDS.ilog10() as usize)
+}
+
+fn search(definition: &impl Serialize) -> Result<(), EngineError> {
     let value = serde_json::to_value(definition).map_err(|error| bad_request(error.to_string()))?;
     match too_long(&value, "") {
         Some(name) => Err(bad_request(format!("`{name}` is longer than 292 years"))),
@@ -59,5 +73,17 @@ mod tests {
         );
         let error = following(Duration::MAX).unwrap_err();
         assert_eq!(error, "`follow` is longer than 292 years");
+    }
+
+    #[test]
+    fn skipping_the_search_changes_no_result() {
+        let powers = (0..20).map(|exponent| 10_u64.pow(exponent));
+        for limit in powers.chain([MAX_SECONDS, u64::MAX - 1]) {
+            for seconds in limit - 1..=limit + 1 {
+                let durations = [Duration::ZERO, Duration::from_secs(seconds)];
+                assert_eq!(check(&durations).is_ok(), search(&durations).is_ok());
+                assert_eq!(check(&durations).is_ok(), seconds <= MAX_SECONDS);
+            }
+        }
     }
 }
