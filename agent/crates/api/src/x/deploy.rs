@@ -22,6 +22,7 @@ use wharfie_model::service::ServiceSpec;
 use wharfie_model::stack::Stack;
 use wharfie_model::volume::{Volume, VolumeSpec};
 use wharfie_sys::clock::wall_time;
+use wharfie_sys::tasks;
 
 use super::image_resolution::{Baseline, Resolution, ResolvedImages};
 use super::pull_override::FilePolicies;
@@ -352,11 +353,11 @@ impl Prepared {
             stack: stack.clone(),
             options: options.clone(),
         };
-        warnings.extend(plan::warnings_of(
-            &context.state(),
-            &name,
-            preview.within(scope.as_ref()),
-        ));
+        // The preview takes as long as the deployment itself, so they run concurrently.
+        let (before, stack_name) = (context.state(), name.clone());
+        let preview = preview.within(scope.as_ref());
+        let previewed =
+            tasks::spawn_blocking(move || plan::warnings_of(&before, &stack_name, preview));
         let request = PendingDeployment {
             definition: stack,
             options,
@@ -364,6 +365,7 @@ impl Prepared {
             scope,
         };
         let applied = operations::deployment::run(context, request).await?;
+        warnings.extend((previewed.await).map_err(|error| EngineError::internal(&error))?);
         warnings.extend(applied.warnings);
         if has_routes {
             warnings.extend(
