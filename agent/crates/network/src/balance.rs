@@ -76,24 +76,21 @@ pub(super) struct StaleTargets {
 }
 
 impl Balanced {
-    /// Returns the balancing for these networks, and the flows that must be deleted. The
-    /// container's `own` addresses are never redirected, because the address of a container that is
-    /// being replaced may have become the virtual address.
+    /// Returns `true` only if [`Self::next`] would change nothing. It is much cheaper, and each assignment asks for
+    /// every container.
+    pub(super) fn is_current(&self, networks: &[&AssignedNetwork], own: &[IpAddr]) -> bool {
+        let wanted = BTreeMap::from_iter(wanted(networks, own));
+        self.leaving.is_empty() && self.services.iter().eq(wanted)
+    }
+
+    /// Returns the balancing for these networks, and the flows that must be deleted.
     pub(super) fn next(
         &self,
         networks: &[&AssignedNetwork],
         own: &[IpAddr],
     ) -> (Self, StaleTargets) {
-        let services: Services = (networks.iter())
-            .flat_map(|network| &network.virtual_addresses)
-            .filter(|service| !own.contains(&service.address))
-            .filter(|service| {
-                !service
-                    .direct_clients
-                    .iter()
-                    .any(|client| own.contains(client))
-            })
-            .map(|service| (service.address, service.backends.clone()))
+        let services: Services = (wanted(networks, own))
+            .map(|(address, backends)| (*address, backends.clone()))
             .collect();
         let (old_backends, backends) = (backends(&self.services), backends(&services));
         let before = old_backends.union(&self.leaving).copied();
@@ -111,7 +108,8 @@ impl Balanced {
             .filter(|address| !backends.contains(address) && !leaving.contains(address));
         // Check each virtual address separately, because a replaced container's address still
         // routes to its successor.
-        let withdrawn = self.services.iter().flat_map(|(address, before)| {
+        let changed = (self.services.iter()).filter(|(key, it)| services.get(key) != Some(it));
+        let withdrawn = changed.flat_map(|(address, before)| {
             let after: BTreeSet<&IpAddr> = services.get(address).into_iter().flatten().collect();
             before.iter().filter(move |target| !after.contains(target))
         });
@@ -127,14 +125,28 @@ impl Balanced {
     pub(super) fn messages(&self, next: &Self) -> Vec<BatchMessage> {
         let of_family = |family: Family| {
             let select = |balanced: &Self| {
-                let mut services = balanced.services.clone();
-                services.retain(|address, _| Family::of(*address) == family);
-                services
+                (balanced.services.iter())
+                    .filter(|(address, _)| Family::of(**address) == family)
+                    .map(|(address, backends)| (*address, backends.clone()))
+                    .collect()
             };
             change_table(family, &select(self), &select(next))
         };
         [of_family(Family::V4), of_family(Family::V6)].concat()
     }
+}
+
+/// Returns the virtual addresses that a container balances, each with its backends. The container's `own` addresses are
+/// never redirected, because the address of a container that is being replaced may have become the virtual address.
+fn wanted<'a>(
+    networks: &'a [&AssignedNetwork],
+    own: &'a [IpAddr],
+) -> impl Iterator<Item = (&'a IpAddr, &'a Vec<IpAddr>)> {
+    (networks.iter())
+        .flat_map(|network| &network.virtual_addresses)
+        .filter(|service| !own.contains(&service.address))
+        .filter(|service| !service.direct_clients.iter().any(|it| own.contains(it)))
+        .map(|service| (&service.address, &service.backends))
 }
 
 fn backends(services: &Services) -> BTreeSet<IpAddr> {
@@ -161,12 +173,17 @@ fn change_table(family: Family, before: &Services, after: &Services) -> Vec<Batc
     if after.is_empty() {
         return vec![table.add(), table.delete()];
     }
+    // While a stack starts, services only appear. Their rules are appended, since no two match the same address.
+    let only_adds = (before.iter()).all(|(address, backends)| after.get(address) == Some(backends));
     let mut messages = if before.is_empty() {
         empty_table(table)
+    } else if only_adds {
+        Vec::new()
     } else {
         vec![table.flush_chain(SERVICES), table.flush_chain(REFUSE)]
     };
-    for (address, backends) in after {
+    let is_missing = |address: &IpAddr| !only_adds || !before.contains_key(address);
+    for (address, backends) in after.iter().filter(|(address, _)| is_missing(address)) {
         let matching = Rule::default().destination_is(*address);
         match backends[..] {
             [] => {

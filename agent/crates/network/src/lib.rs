@@ -541,19 +541,24 @@ impl Networks {
         pid: u32,
         networks: &[&AssignedNetwork],
     ) -> Result<(), NetworkError> {
-        let before = self.state().balanced.get(container).cloned();
-        let before = before.filter(|(run, _)| *run == pid);
-        let before = before.map(|(_, balanced)| balanced).unwrap_or_default();
         let own: Vec<IpAddr> = (self.state().containers.get(container).into_iter())
             .flat_map(|record| &record.interfaces)
             .flat_map(|interface| interface.network_addresses())
             .collect();
+        let before = match self.state().balanced.get(container) {
+            Some((run, _)) if *run != pid => Balanced::default(),
+            Some((_, balanced)) if balanced.is_current(networks, &own) => return Ok(()),
+            Some((_, balanced)) => balanced.clone(),
+            None => Balanced::default(),
+        };
         let (next, stale) = before.next(networks, &own);
         if next == before {
             return Ok(());
         }
         let namespace = namespace_of(pid)?;
         let messages = before.messages(&next);
+        // If this call fails or is canceled, the next one replaces all rules regardless of their state.
+        self.state().balanced.remove(container);
         let apply = move || {
             let socket = nfnetlink::open()?;
             if !messages.is_empty() {
@@ -576,10 +581,6 @@ impl Networks {
         let mut state = self.state();
         if applied.is_ok() && state.containers.contains_key(container) {
             state.balanced.insert(container.clone(), (pid, next));
-        } else {
-            // Either the container has exited in the meantime, or the next call replaces all rules
-            // regardless of their state.
-            state.balanced.remove(container);
         }
         applied
     }

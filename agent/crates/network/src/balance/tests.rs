@@ -163,7 +163,13 @@ fn a_flow_that_began_while_the_service_was_removed_reaches_it_again() {
 
 #[test]
 fn an_incremental_change_gives_the_same_rules_as_a_fresh_start() {
-    let states: [Services<'_>; 3] = [
+    let states: [Services<'_>; 5] = [
+        &[("10.1.0.9", &["10.1.0.2"])],
+        &[
+            ("10.1.0.9", &["10.1.0.2"]),
+            ("10.1.0.10", &[]),
+            ("10.1.0.11", &["10.1.0.4", "10.1.0.5"]),
+        ],
         &[("10.1.0.9", &["10.1.0.2"]), ("10.1.0.10", &["10.1.0.4"])],
         &[("10.1.0.9", &["10.1.0.3", "10.1.0.2"]), ("10.1.0.10", &[])],
         &[("10.1.0.9", &["10.1.0.2"]), ("fd00:1::9", &["fd00:1::2"])],
@@ -202,4 +208,27 @@ fn a_service_may_have_thousands_of_backends() {
     let backends: Vec<&str> = backends.iter().map(String::as_str).collect();
     let chains = after(&[(&[], &[("10.1.0.9", &backends)])]);
     assert_eq!(chains[5].matches("dnat to").count(), 3000);
+}
+
+#[test]
+fn the_shortcut_agrees_with_the_full_comparison() {
+    let cases: [Services<'_>; 5] = [
+        &[],
+        &[("10.1.0.9", &[])],
+        &[("10.1.0.9", &["10.1.0.2"])],
+        &[("10.1.0.9", &["10.1.0.2", "10.1.0.3"])],
+        &[("10.1.0.9", &["10.1.0.2"]), ("10.1.0.8", &["10.1.0.3"])],
+    ];
+    let own: [IpAddr; 1] = [[10, 1, 0, 8].into()];
+    for (from, to) in cases.iter().flat_map(|from| cases.map(|to| (from, to))) {
+        let mut with_leaving = balanced(from);
+        with_leaving.leaving.insert([10, 1, 0, 4].into());
+        for before in [balanced(from), with_leaving] {
+            for own in [&[][..], &own] {
+                let networks = [&network(to)];
+                let is_same = before.next(&networks, own).0 == before;
+                assert_eq!(before.is_current(&networks, own), is_same, "{before:?}");
+            }
+        }
+    }
 }
