@@ -526,6 +526,12 @@ impl Containers {
 
     /// Returns whether the container's processes are frozen, or `false` if it has no processes.
     pub fn is_frozen(&self, id: &ContainerId) -> Result<bool, ContainerError> {
+        // Every `up` asks for each container, and checking that the shim is alive takes most of that time.
+        if let Some(state) = self.state(id)?
+            && Cgroup::at(&state.cgroup)?.freeze_state()? != Some(FreezerState::Frozen)
+        {
+            return Ok(false);
+        }
         let Some(cgroup) = self.cgroup(id)? else {
             return Ok(false);
         };
