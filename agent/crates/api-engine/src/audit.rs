@@ -27,7 +27,7 @@ use self::body_copy::BodyCopy;
 use self::late_result::LateResult;
 use crate::Context;
 use crate::caller::Caller;
-use crate::endpoint::{ApiPath, Endpoint};
+use crate::endpoint::{ApiPath, Endpoint, StackEndpoint};
 use crate::query::Params;
 
 /// The entry of a request that is being served. It is recorded when it is dropped, so a client cannot avoid that.
@@ -55,7 +55,13 @@ impl PendingEntry {
             if let Some(name) = name_of(&context.state(), &attempt.target) {
                 attempt.target = name;
             }
-            body = BodyCopy::of(request.body_mut());
+            // A stack's definition is large, and has none of the fields that an entry shows.
+            if !matches!(
+                endpoint,
+                Some(Endpoint::Stack(StackEndpoint::Deploy { .. }))
+            ) {
+                body = BodyCopy::of(request.body_mut());
+            }
         }
         // These take their options in the body. A parameter that they ignore must not appear to have had an effect.
         let params = match endpoint {
