@@ -208,6 +208,7 @@ async fn a_paused_container_does_not_run_and_can_be_killed() {
         .await;
     };
     ticks_on(0).await;
+    assert!(!host.containers.is_paused(&id).unwrap());
     host.containers.pause(&id).await.unwrap();
     assert!(host.containers.is_paused(&id).unwrap());
     let before = length();
@@ -216,9 +217,11 @@ async fn a_paused_container_does_not_run_and_can_be_killed() {
     assert_eq!(length(), before);
     host.containers.unpause(&id).await.unwrap();
     ticks_on(before).await;
+    assert!(!host.containers.is_paused(&id).unwrap());
     host.containers.pause(&id).await.unwrap();
     host.containers.kill(&id).await.unwrap();
     assert_eq!(host.exit_of(&id).await.code, 137);
+    assert!(!host.containers.is_paused(&id).unwrap());
     host.leave_nothing().await;
 }
 
