@@ -16,6 +16,7 @@
 //! | [`agent`] | the node side | |
 //! | [`admission`] | the leader's response to a Hello | yes |
 //! | `ownership` | which process gets the session, if several claim to be the node | yes |
+//! | `pace` | the pause between the assignments of a node that is starting many containers | yes |
 //! | `table` | the open sessions of a leader | |
 //! | `address_change` | the leader's check of a node's new address | |
 //! | [`dispatcher`] | the leader side | |
@@ -32,6 +33,7 @@ pub mod framing;
 pub mod leader_discovery;
 pub mod message;
 mod ownership;
+mod pace;
 mod table;
 
 pub use agent::SessionConfig;

@@ -21,9 +21,10 @@ use scheduler::control_plane::{Command, RaftStatus};
 use scheduler::raft;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, MissedTickBehavior, timeout};
+use tokio::time::{Instant, MissedTickBehavior, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
+use wharfie_model::assignment::Assignment;
 use wharfie_model::id::NodeId;
 use wharfie_model::node::{NodeConflict, NodeDescription};
 use wharfie_sys::body::Body;
@@ -37,6 +38,7 @@ use crate::session::address_change;
 use crate::session::admission::{LeaderInfo, check_hello};
 use crate::session::connection::{self, Connection};
 use crate::session::message::{FromNode, Hello, ToNode, Welcome};
+use crate::session::pace;
 use crate::session::table::SessionTable;
 
 /// Timeout for a node's first frame.
@@ -239,6 +241,7 @@ impl Session<'_> {
         // Only draining containers wait for the load balancers.
         let mut has_draining_tasks = false;
         let mut current = published.borrow().number(self.node);
+        let mut paused_until: Option<Instant> = None;
         let mut fallback = tokio::time::interval(HEARTBEAT_FALLBACK);
         fallback.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -267,7 +270,8 @@ impl Session<'_> {
                     }
                 },
                 Ok(()) = assignment_changes.changed() => current = published.borrow().number(self.node),
-                permit = connection.bulk_tx.reserve(), if is_outdated => {
+                () = sleep_until(paused_until.unwrap_or_else(Instant::now)), if paused_until.is_some() => paused_until = None,
+                permit = connection.bulk_tx.reserve(), if is_outdated && paused_until.is_none() => {
                     // The assignment is built only now, outside of the control plane.
                     let assignments = published.borrow().clone();
                     let assignment = assignments.assignment(self.node);
@@ -277,6 +281,7 @@ impl Session<'_> {
                     if let Some(assignment) = assignment {
                         has_draining_tasks = assignment.tasks.iter().any(|task| task.is_draining());
                         balancers_applied.mark_changed();
+                        paused_until = self.end_of_pause(&assignment);
                         permit.send(ToNode::Assign(assignment));
                     }
                 }
@@ -298,6 +303,15 @@ impl Session<'_> {
                 }
             }
         }
+    }
+
+    /// Returns the earliest time for the assignment after this one, or `None` if it may follow at once.
+    fn end_of_pause(&self, assignment: &Assignment) -> Option<Instant> {
+        let state = self.dispatcher.manager.state();
+        let tasks = (assignment.tasks.iter())
+            .filter_map(|task| Some((task.desired, state.tasks.get(&task.id)?.status.state)));
+        let pause = pace::pause_after(tasks);
+        (!pause.is_zero()).then(|| Instant::now() + pause)
     }
 
     /// Tells the control plane that the node is alive.
