@@ -173,8 +173,11 @@ fn change_table(family: Family, before: &Services, after: &Services) -> Vec<Batc
     if after.is_empty() {
         return vec![table.add(), table.delete()];
     }
-    // While a stack starts, services only appear. Their rules are appended, since no two match the same address.
-    let only_adds = (before.iter()).all(|(address, backends)| after.get(address) == Some(backends));
+    // While a stack starts or scales up, services and backends only appear. The rules of new services are appended, since
+    // no two match the same address.
+    let only_adds = before.iter().all(|(address, old)| {
+        (after.get(address)).is_some_and(|new| new == old || added_backends(old, new).is_some())
+    });
     let mut messages = if before.is_empty() {
         empty_table(table)
     } else if only_adds {
@@ -182,8 +185,15 @@ fn change_table(family: Family, before: &Services, after: &Services) -> Vec<Batc
     } else {
         vec![table.flush_chain(SERVICES), table.flush_chain(REFUSE)]
     };
-    let is_missing = |address: &IpAddr| !only_adds || !before.contains_key(address);
-    for (address, backends) in after.iter().filter(|(address, _)| is_missing(address)) {
+    for (address, backends) in after {
+        let old = before.get(address);
+        if backends.len() > 1 && old != Some(backends) {
+            let old = old.map_or(&[][..], Vec::as_slice);
+            messages.extend(change_chain(table, &chain_of(*address), old, backends));
+        }
+        if only_adds && old.is_some() {
+            continue;
+        }
         let matching = Rule::default().destination_is(*address);
         match backends[..] {
             [] => {
@@ -192,13 +202,7 @@ fn change_table(family: Family, before: &Services, after: &Services) -> Vec<Batc
                 messages.push(table.append(REFUSE, matching.reject_with_icmp(port_unreachable)));
             }
             [only] => messages.push(table.append(SERVICES, matching.dnat(only))),
-            _ => {
-                let chain = chain_of(*address);
-                if before.get(address) != Some(backends) {
-                    messages.extend(round_robin(table, &chain, backends));
-                }
-                messages.push(table.append(SERVICES, matching.goto(&chain)));
-            }
+            _ => messages.push(table.append(SERVICES, matching.goto(&chain_of(*address)))),
         }
     }
     let has_chain = |services: &Services, address: &IpAddr| {
@@ -228,6 +232,23 @@ fn empty_table(table: Table) -> Vec<BatchMessage> {
     let to_itself = Rule::default().has_dnat().leaves_by_loopback();
     messages.push(table.append(HAIRPIN, to_itself.masquerade()));
     messages
+}
+
+/// Returns the new backends of a service, or `None` unless it had a chain and keeps all of its backends.
+fn added_backends(old: &[IpAddr], new: &[IpAddr]) -> Option<Vec<IpAddr>> {
+    let known: BTreeSet<&IpAddr> = old.iter().collect();
+    let added = Vec::from_iter(new.iter().filter(|it| !known.contains(it)).copied());
+    (old.len() > 1 && old.len() + added.len() == new.len()).then_some(added)
+}
+
+/// Updates the chain of a service. New backends go to its head, where they leave the shares of the later rules correct.
+fn change_chain(table: Table, chain: &str, old: &[IpAddr], new: &[IpAddr]) -> Vec<BatchMessage> {
+    let Some(added) = added_backends(old, new) else {
+        return round_robin(table, chain, new);
+    };
+    ((old.len() as u32 + 1..).zip(added))
+        .map(|(count, backend)| table.insert(chain, Rule::default().one_in(count).dnat(backend)))
+        .collect()
 }
 
 /// Builds a chain that picks the backends round-robin, starting with the first.

@@ -89,11 +89,20 @@ impl Table {
         self.message(DELETE_CHAIN, 0, &text(3, chain))
     }
 
+    /// Adds a rule after the last rule of a chain.
     pub fn append(self, chain: &str, rule: Rule) -> BatchMessage {
+        self.add_rule(chain, rule, libc::NLM_F_APPEND)
+    }
+
+    /// Adds a rule before the first rule of a chain.
+    pub fn insert(self, chain: &str, rule: Rule) -> BatchMessage {
+        self.add_rule(chain, rule, 0)
+    }
+
+    fn add_rule(self, chain: &str, rule: Rule, flags: i32) -> BatchMessage {
         let mut attributes = text(2, chain);
         nested(&mut attributes, 4, &rule.0);
-        let flags = libc::NLM_F_CREATE | libc::NLM_F_APPEND;
-        self.message(NEW_RULE, flags, &attributes)
+        self.message(NEW_RULE, libc::NLM_F_CREATE | flags, &attributes)
     }
 
     fn message(self, kind: u16, flags: i32, attributes: &[u8]) -> BatchMessage {

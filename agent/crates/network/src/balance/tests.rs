@@ -1,5 +1,6 @@
 //! Checks the rules for given services, as `nft` lists them in a namespace of the test.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::process::Command;
 
@@ -183,6 +184,40 @@ fn an_incremental_change_gives_the_same_rules_as_a_fresh_start() {
     // The next agent process does not know the existing rules.
     let adopted = after(&[(&[], states[0]), (&[], states[1])]);
     assert_eq!(adopted, after(&[(&[], states[1])]));
+}
+
+/// Returns the shares in the chain of 10.1.0.9 in their order, and its backends and all other chains without an order.
+fn shares_and_targets(mut chains: Vec<String>) -> (Vec<String>, BTreeSet<String>) {
+    let own = chains.extract_if(.., |chain| chain.starts_with("to_10_1_0_9"));
+    let own = String::from_iter(own);
+    let rules = own.split("; ").filter_map(|it| it.split_once("dnat to "));
+    let (shares, mut targets): (Vec<String>, BTreeSet<String>) = rules
+        .map(|(share, backend)| (share.to_owned(), backend.to_owned()))
+        .unzip();
+    targets.extend(chains);
+    (shares, targets)
+}
+
+#[test]
+fn scaling_gives_each_backend_the_same_share_as_a_fresh_start() {
+    let (a, b, c, d) = ("10.1.0.2", "10.1.0.3", "10.1.0.4", "10.1.0.5");
+    let states: [Services<'_>; 7] = [
+        &[("10.1.0.9", &[])],
+        &[("10.1.0.9", &[b])],
+        &[("10.1.0.9", &[b, c])],
+        &[("10.1.0.9", &[a, b, c, d])],
+        &[("10.1.0.9", &[a, b, d])],
+        &[("10.1.0.9", &[b, c, d]), ("10.1.0.10", &[a])],
+        &[("10.1.0.9", &[b, c]), ("10.1.0.10", &[])],
+    ];
+    for from in states {
+        for to in states.into_iter().filter(|to| *to != from) {
+            let changed = shares_and_targets(after(&[(&[], from), (from, to)]));
+            let fresh = shares_and_targets(after(&[(&[], to)]));
+            assert_eq!(changed, fresh, "{from:?} to {to:?}");
+        }
+    }
+    assert_eq!(balanced(states[2]).messages(&balanced(states[3])).len(), 2);
 }
 
 #[test]
