@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! Hello ─► [`check_hello`] ─► Welcome ─► Heartbeat, Report ─► control plane
-//!                                └─────◄ Assign, each time the assignment changes
+//!                                └─────◄ Assign, when the assignment has changed and any pause is over
 //! ```
 //!
 //! A session ends when the node opens another one, when this manager loses leadership, when the

@@ -9,7 +9,7 @@ use std::time::Duration;
 use wharfie_model::task::{DesiredState, TaskState};
 
 const PAUSE_PER_START: Duration = Duration::from_millis(10);
-/// The longest delay of any change. SwarmKit's dispatcher batches all assignments for this long.
+/// The longest delay of any change.
 const MAX_PAUSE: Duration = Duration::from_millis(100);
 
 /// Returns the minimum time between an assignment with these tasks and the next. A single start causes no pause, so that
