@@ -17,6 +17,7 @@ mod parts;
 mod placeholders;
 mod published;
 mod publisher;
+mod queues;
 mod rules;
 mod trial;
 
@@ -86,6 +87,7 @@ fn assigned(state: &State, service: &Service, spec: &ServiceSpec, task: &Task) -
         uses_ingress: published::uses_ingress(state, service, spec),
         routed_ports: spec.routes.iter().filter_map(|route| route.port).collect(),
         must_listen: crate::reconcile::autoscale::wake_timeout(state, service).is_some(),
+        waiting_clients: queues::waiting_clients(service),
         resources: task.resources.clone(),
         interfaces: interfaces(state, &spec.container, &task.attachments),
         virtual_addresses: virtual_addresses(service, task),

@@ -42,7 +42,8 @@ use crate::backups::{self, before_update, failover};
 use crate::control_plane::command::{Command, DeployOptions, Orphans, Reply};
 use crate::control_plane::{CommandError, execute, find_node, stop_first};
 use crate::reconcile::fencing;
-use crate::reconcile::{data, disruption, rollout, slot};
+use crate::reconcile::place::violates_constraints;
+use crate::reconcile::{data, disruption, rollout, slot, ties};
 use crate::state::draft::{Draft, IdGenerator};
 use crate::state::{Change, State};
 
@@ -142,6 +143,9 @@ pub struct Replacement {
     pub parallelism: usize,
     /// Whether clients briefly find no container.
     pub interrupts: bool,
+    /// Whether their new TCP connections wait during that time, instead of being refused.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub clients_wait: bool,
     /// Number of containers still to be replaced before the update is promoted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub canaries: Option<u32>,
@@ -164,6 +168,9 @@ pub struct Placement {
     pub container: String,
     /// Name of the node; `None` if no node can run the container.
     pub node: Option<String>,
+    /// Name of the node of the container that it replaces, if that is another node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub former_node: Option<String>,
     /// The reason why the container does not run.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
@@ -393,6 +400,24 @@ fn budget_warning(before: &State, service: &Service) -> Option<String> {
     ))
 }
 
+/// Warns if a service with the engine's socket may run on a worker. A global service is meant to see only its own node.
+fn socket_warning(state: &State, service: &Service) -> Option<String> {
+    let spec = &service.spec;
+    if !spec.container.mounts_engine_socket() || service.is_on_each_node() {
+        return None;
+    }
+    let tied_to = ties::of(state, service, spec, None).and_then(|tie| tie.node);
+    let worker = state.nodes.values().find(|node| {
+        node.role != Role::Manager
+            && !violates_constraints(spec, node)
+            && tied_to.as_ref().is_none_or(|id| *id == node.id)
+    })?;
+    Some(format!(
+        "on the worker {}, the engine's socket shows only that node's containers, and cannot create any; to avoid that, add the constraint `node.role==manager`",
+        worker.name()
+    ))
+}
+
 /// Returns the warnings about data, about traffic, and about what a rollback runs or does not start, given
 /// the states before the command, right after it, and at the end.
 fn warnings_by_service(
@@ -407,6 +432,7 @@ fn warnings_by_service(
         let own = warnings.entry(service.spec.name.clone()).or_default();
         own.extend(traffic_warnings::of(before, commanded, service));
         own.extend(budget_warning(before, service));
+        own.extend(socket_warning(commanded, service));
     }
     if direction == Direction::Back {
         for service in commanded.stack_services(stack) {
@@ -453,6 +479,7 @@ fn without_start(containers: usize) -> Replacement {
         order: UpdateOrder::StopFirst,
         parallelism: containers,
         interrupts: true,
+        clients_wait: false,
         canaries: None,
         reason: Some("the new one is not started".to_owned()),
         sidecars: Vec::new(),
@@ -465,6 +492,14 @@ fn is_interrupted(service: &Service, parallelism: usize, containers: usize) -> b
     parallelism >= containers || matches!(service.spec.container.network, NetworkMode::Service(_))
 }
 
+/// Returns whether new connections wait while this many containers are stopped at a time.
+fn do_clients_wait(service: &Service, parallelism: usize, containers: usize) -> bool {
+    parallelism >= containers
+        && !service.is_job()
+        && !service.queue_timeout().is_zero()
+        && !service.spec.container.requested_networks().is_empty()
+}
+
 /// Describes how running containers restart.
 fn in_place(service: &Service, containers: usize) -> Replacement {
     let parallelism = service.parallelism(containers).min(containers.max(1));
@@ -472,6 +507,7 @@ fn in_place(service: &Service, containers: usize) -> Replacement {
         order: UpdateOrder::StopFirst,
         parallelism,
         interrupts: is_interrupted(service, parallelism, containers),
+        clients_wait: do_clients_wait(service, parallelism, containers),
         canaries: None,
         reason: None,
         sidecars: Vec::new(),
@@ -646,6 +682,10 @@ fn subtract_stranded(
         if held.is_empty() && fencing::awaits_fence(after, task) {
             plan.warnings.push(format!("{container} must not run twice, so it is not replaced before `wharfie node fence {node}`"));
         }
+        if let Some(tie) = ties::holding(after, service, task) {
+            plan.warnings
+                .push(format!("{container} waits for {node}, because {tie}"));
+        }
         for data in held {
             let backup = after
                 .volumes
@@ -706,7 +746,7 @@ fn created(after: &State, service: &Service) -> ServicePlan {
         failure: None,
         placements: containers
             .values()
-            .map(|task| placement(after, task))
+            .map(|task| placement(after, task, None))
             .collect(),
     }
 }
@@ -731,7 +771,10 @@ fn compare_service(
     let changed: Vec<Placement> = new_containers
         .iter()
         .filter(|(id, task)| !old_containers.contains_key(*id) || task.node.is_none())
-        .map(|(_, task)| placement(after, task))
+        .map(|(_, task)| {
+            let former = old_containers.values().find(|old| old.slot == task.slot);
+            placement(after, task, former.and_then(|old| old.node.as_ref()))
+        })
         .collect();
     let mut differences = new.map_or_else(Vec::new, |new| differences(&old.spec, &new.spec));
     let mut unapplied = unapplied(before, old, after);
@@ -882,7 +925,7 @@ fn is_refused(task: &Task) -> bool {
     task.status.state < TaskState::Assigned && task.status.is_unschedulable()
 }
 
-fn placement(state: &State, task: &Task) -> Placement {
+fn placement(state: &State, task: &Task, former: Option<&NodeId>) -> Placement {
     let name = |node: &NodeId| {
         let row = state.nodes.get(node);
         row.map_or_else(|| node.to_string(), |row| row.name().to_owned())
@@ -892,6 +935,7 @@ fn placement(state: &State, task: &Task) -> Placement {
     Placement {
         container: task.name.clone(),
         node: node.map(name),
+        former_node: former.filter(|former| node != Some(former)).map(name),
         reason: match node {
             Some(_) => String::new(),
             None => task.status.reason.clone(),
@@ -922,6 +966,10 @@ fn replacement(
         parallelism,
         interrupts: order == UpdateOrder::StopFirst
             && is_interrupted(service, parallelism, containers),
+        clients_wait: order == UpdateOrder::StopFirst
+            && !slot::runs_once(deployed, service)
+            && !deployed.has_network_sidecars(service)
+            && do_clients_wait(service, parallelism, containers),
         canaries: canaries.filter(|left| *left > 0),
         reason,
         sidecars: Vec::new(),

@@ -74,6 +74,7 @@ pub fn check_stack(state: &State, scope: &StackScope, stack: &Stack) -> Result<(
         // Only compared as text, and shown without control characters.
         working_dir: _,
         config_files: _,
+        written_paths: _,
     } = stack;
     let mut review = Review::new(state, scope, stack);
     if *name != scope.stack {

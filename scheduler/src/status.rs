@@ -5,6 +5,7 @@
 
 mod build;
 mod canary;
+mod required_nodes;
 mod rollout;
 mod stuck;
 mod unreachable;
@@ -62,6 +63,9 @@ pub struct StackStatus {
     /// The removals that wait for a node that is down: the node's name, by container ID or volume name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub blocked_removals: BTreeMap<String, String>,
+    /// The services that no other node could take over, by the name of their node. Empty on a single host.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub required_nodes: BTreeMap<String, Vec<String>>,
 }
 
 /// A deployment, for the command that waits for it.

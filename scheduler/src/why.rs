@@ -37,7 +37,7 @@ use crate::reconcile::gate::{Gate, gate_of_task};
 use crate::reconcile::place::{self, Avoidance, AvoidedNodes};
 use crate::reconcile::restart;
 use crate::reconcile::slot;
-use crate::reconcile::{data, disruption, own_volumes};
+use crate::reconcile::{data, disruption, own_volumes, ties};
 use crate::state::State;
 use crate::status::{self, ServicePhase};
 use crate::{availability, reachability};
@@ -84,8 +84,7 @@ pub struct Why {
     /// certificate, and a rollback.
     #[serde(default)]
     pub warnings: Vec<String>,
-    /// The data that ties the service's containers to nodes, and unused copies of it, one sentence
-    /// each.
+    /// What ties the service's containers to nodes, and unused copies of its data, one sentence each.
     #[serde(default)]
     pub data: Vec<String>,
     /// The runs of a scheduled service.
@@ -215,6 +214,7 @@ fn data_locations(state: &State, service: &Service) -> Vec<String> {
             format!("{node} has an unused copy of {data}: `wharfie volume adopt {name} {node}` uses it")
         }));
     }
+    lines.extend(ties::explain(state, service).map(|text| format!("it {text}")));
     lines.into_iter().collect()
 }
 

@@ -28,6 +28,7 @@ mod client_only;
 mod clients;
 mod commands;
 mod complete_output;
+mod connection_queue;
 mod container;
 mod container_files;
 mod contexts;

@@ -24,24 +24,40 @@ services:
     command: sleep 1000000
     stop_grace_period: 1s
     healthcheck: {test: 'test ! -e /ill', interval: 100ms, retries: 2}
+  kept: &kept
+    image: busybox:1.35
+    init: true
+    command: sleep 1000000
+    restart: always
+    healthcheck: {test: 'test ! -e /ill', interval: 100ms, retries: 2}
+    x-wharfie: {restart_unhealthy: false}
+  slow:
+    <<: *kept
+    profiles: [slow]
+    healthcheck: {test: 'test -e /ready', interval: 100ms, retries: 2}
+    x-wharfie: {restart_unhealthy: true}
 ";
     host.compose("app", text, "up -d --wait").succeeds();
-    for service in ["web", "left"] {
+    // It may be unhealthy before the command returns.
+    host.compose("app", text, "up -d slow");
+    for service in ["kept", "web", "left"] {
         host.exec("app", service, "touch /ill").succeeds();
     }
-    eventually("the one is up again, the other one ill", || {
-        let seen = ["app-web-1", "app-left-1"].map(|it| host.inspect(it));
+    eventually("the one is up again, the other ones ill", || {
+        let seen = ["web", "left", "kept", "slow"].map(|it| host.inspect(&format!("app-{it}-1")));
         let word = |it: &serde_json::Value| {
             let health = it["State"]["Health"]["Status"].clone();
             format!("{health} {}", it["RestartCount"])
         };
         match seen.each_ref().map(word) {
-            [one, other] if one == "\"healthy\" 1" && other == "\"unhealthy\" 0" => Ok(()),
+            [one, others @ ..] if one == "\"healthy\" 1" && others == ["\"unhealthy\" 0"; 3] => {
+                Ok(())
+            }
             others => Err(format!("{others:?}")),
         }
     });
     host.compose("app", text, "why web").says("I am ill");
-    host.compose("app", text, "down").succeeds();
+    host.compose("app", text, "--profile slow down").succeeds();
     host.leaves_nothing();
 }
 

@@ -339,6 +339,7 @@ impl MachineState {
             image::UNHEALTHY => HealthStatus::Unhealthy,
             _ => HealthStatus::Healthy,
         };
+        health.was_healthy |= health.status == HealthStatus::Healthy;
         let event = HostEvent::Health {
             container: id.clone(),
             task: container.task.id.clone(),

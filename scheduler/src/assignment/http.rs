@@ -97,6 +97,7 @@ pub(super) fn route(
         rules: None,
         backends,
         measured: None,
+        queue_timeout: (service.interruption.is_some()).then(|| service.queue_timeout()),
         canary: None,
     }
 }

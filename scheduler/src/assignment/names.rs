@@ -8,7 +8,8 @@
 //!
 //! The name of a service with a virtual IP also resolves while the service waits for a container,
 //! unless a running container has the same name. As in Docker, the name of a single stopped
-//! container does not resolve.
+//! container does not resolve. During an [interruption](wharfie_model::interruption), all names of the stopped
+//! containers keep resolving.
 //!
 //! An update may change a service's networks. A client that shares several networks with the
 //! service then gets the address on the network with the most containers. On the other networks,
@@ -67,6 +68,8 @@ struct Members<'a> {
     unconfirmed: Vec<&'a Attachment>,
     /// The unconfirmed containers that were running when their node went down.
     last_known: Vec<&'a Attachment>,
+    /// Those that were serving when an interruption began.
+    interrupted: Vec<&'a Attachment>,
     aliases: BTreeSet<&'a str>,
 }
 
@@ -100,6 +103,15 @@ pub(super) fn of(state: &State, service: &Service) -> BTreeMap<NetworkId, Servic
             for name in container_names(state, service, spec, task) {
                 table.names.add(&name, attachment.addresses());
             }
+        }
+    }
+    for stopped in service.interruption.iter().flat_map(|it| &it.stopped) {
+        for attachment in &stopped.attachments {
+            let members = members.entry(&attachment.network).or_default();
+            members.interrupted.push(attachment);
+            (members.aliases).extend(aliases(state, &service.spec, &attachment.network));
+            let table = tables.entry(attachment.network.clone()).or_default();
+            (table.standby_names).add(&stopped.name, attachment.addresses());
         }
     }
     let requested = service.virtual_addresses.keys();
@@ -141,6 +153,7 @@ pub(super) fn of(state: &State, service: &Service) -> BTreeMap<NetworkId, Servic
                 address,
                 is_single: true,
                 backends: vec![backend],
+                replicas: Vec::new(),
                 direct_clients: direct_clients.clone(),
             }));
         }
@@ -213,7 +226,8 @@ impl ServiceNames {
             names.extend([service.spec.name.as_str(), &full_name]);
         }
         // An unhealthy container is better than none, because clients cache negative responses.
-        let containers = first_non_empty([&members.serving, &members.running]);
+        let containers =
+            first_non_empty([&members.serving, &members.running, &members.interrupted]);
         let containers = || containers.iter().flat_map(|own| own.addresses());
         // A virtual IP from an earlier definition keeps working, but only for clients that already
         // know it.
@@ -253,17 +267,24 @@ impl ServiceNames {
             // Same rule as for names and published ports.
             first_non_empty([&members.serving, &members.available, &members.last_known])
         };
+        // A program may resolve the name only once, while the other replicas are still starting.
+        let replicas =
+            (members.available.iter().chain(&members.unconfirmed)).filter(|_| !is_single);
+        let replicas = Vec::from_iter(replicas.copied());
         for address in virtual_addresses(service, network) {
-            let mut backends: Vec<IpAddr> = (backends.iter())
-                .flat_map(|backend| backend.addresses())
-                .filter(|backend| backend.is_ipv4() == address.is_ipv4())
-                .collect();
-            backends.sort();
+            let in_family = |containers: &[&Attachment]| {
+                let all = containers.iter().flat_map(|own| own.addresses());
+                let mut addresses =
+                    Vec::from_iter(all.filter(|own| own.is_ipv4() == address.is_ipv4()));
+                addresses.sort();
+                addresses
+            };
             self.virtual_addresses.push(VirtualAddress {
                 service: service.spec.name.clone(),
                 address,
                 is_single,
-                backends,
+                backends: in_family(backends),
+                replicas: in_family(&replicas),
                 direct_clients: Vec::new(),
             });
         }

@@ -20,6 +20,7 @@ use wharfie_model::content::StoredContent;
 use wharfie_model::copies::CopyKind;
 use wharfie_model::data::is_path;
 use wharfie_model::id::{NetworkId, NodeId, ServiceId, TaskId};
+use wharfie_model::interruption::AssignedQueue;
 use wharfie_model::network::Network;
 use wharfie_model::network_options::NetworkOptions;
 use wharfie_model::node::{Availability, Node, Role};
@@ -31,7 +32,7 @@ use wharfie_model::task::Task;
 use super::names::{self, DnsRecords};
 use super::overlay::{self, EndpointOnNode, Overlay, TargetsByNode, TunnelEnd};
 use super::published::{self, IngressService};
-use super::{assigned, epoch, login, spec_of};
+use super::{assigned, epoch, login, queues, spec_of};
 use crate::state::{SharedMap, State, Table, ingress, is_on_node};
 
 /// The parts of all assignments at one revision. Cheap to clone.
@@ -86,6 +87,7 @@ pub(super) struct ServicePart {
     /// The networks of its tasks, in any state, and of its virtual IPs.
     pub(super) networks: BTreeSet<NetworkId>,
     names: BTreeMap<NetworkId, names::ServiceNames>,
+    queues: BTreeMap<NetworkId, AssignedQueue>,
     endpoints: BTreeMap<NetworkId, Vec<EndpointOnNode>>,
     ingress_targets: BTreeMap<NetworkId, TargetsByNode>,
 }
@@ -213,6 +215,7 @@ impl ServicePart {
             // A virtual IP exists before the first container does.
             networks: attached.chain(names.keys()).cloned().collect(),
             names,
+            queues: queues::of(state, service),
             endpoints: overlay::endpoints(state, &service.id),
             ingress_targets: overlay::ingress_targets(state, service),
         }
@@ -244,6 +247,9 @@ impl NetworkPart {
                 names: dns.names,
                 fallback_names: dns.fallback_names,
                 virtual_addresses: dns.virtual_addresses,
+                queues: (services.iter())
+                    .filter_map(|part| part.queues.get(id).cloned())
+                    .collect(),
                 overlay: None,
             },
             overlay: Overlay::of(state, network, endpoints.flatten(), targets),

@@ -90,6 +90,7 @@ pub(super) fn create(
         rebalance: None,
         job: None,
         scaling_steps: Vec::new(),
+        interruption: None,
         created_at: draft.now,
         updated_at: draft.now,
         revision: 0,

@@ -45,7 +45,7 @@ use crate::reconcile::allocate::virtual_ip;
 use crate::reconcile::data::host_paths::bind_mounts;
 use crate::reconcile::data::{loss, survey};
 use crate::reconcile::service_rows::{create_slots, first_rollout, new_service, slots_to_create};
-use crate::reconcile::{place, rollout, slot};
+use crate::reconcile::{home, place, rollout, slot};
 use crate::scope::sharing;
 use crate::state::{Change, Draft, State};
 
@@ -170,6 +170,9 @@ pub(super) fn deploy_because(
         storage::check_image_volumes(draft.state(), &stack.name, &selected)?;
     }
     survey::record(draft, &stack, &selected, options.host_paths.as_ref())?;
+    if let Some(survey) = &options.host_paths {
+        home::record(draft, &stack.name, survey);
+    }
     let started = match cause {
         DeploymentCause::Up => selected.clone(),
         DeploymentCause::RollBack(target) => {
@@ -504,6 +507,9 @@ fn record_stack(
         name: stack.name.clone(),
         working_dir: stack.working_dir.clone(),
         config_files: stack.config_files.clone(),
+        written_paths: stack.written_paths.clone(),
+        home: known.and_then(|known| known.home.clone()),
+        device_nodes: known.map_or_else(BTreeMap::new, |known| known.device_nodes.clone()),
         removal: None,
         logins,
         images,
@@ -932,7 +938,7 @@ fn must_replace(state: &State, old: &Service, spec: &ServiceSpec, options: &Depl
 /// Returns whether changed constraints move containers to other nodes. Like a new image, a move can
 /// fail, so it must be possible to roll it back.
 fn moves_containers(state: &State, old: &Service, spec: &ServiceSpec) -> bool {
-    if old.is_job() || old.spec.placement.constraints == spec.placement.constraints {
+    if old.is_job() || old.spec.constraints().eq(spec.constraints()) {
         return false;
     }
     let is_updating = old.rollout.previous.is_some() && !old.rollout.is_finished();

@@ -131,6 +131,7 @@ pub(super) fn record(
         found_failed: deploy::rollback::failed_services(before, name),
         restores: Vec::new(),
         promotions: Vec::new(),
+        waits: [].into(),
         snapshots: entry.snapshots,
         definition,
         outcome: DeploymentOutcome::InProgress,

@@ -142,6 +142,7 @@ fn step(draft: &Draft<'_>, service: &Service, task: &Arc<Task>, ends: bool) -> O
                 last_probe: None,
                 is_paused: false,
                 healthy_after: None,
+                was_healthy: true,
             }));
         }
         Some(Change::Observe(task.id.clone(), Box::new(status)))

@@ -699,3 +699,34 @@ fn says_that_a_stopped_schedule_starts() {
     world.up(text).unwrap();
     assert!(!plan(&world, text).has_changes());
 }
+
+/// Traefik 3.7.1 drops a router that two containers define differently.
+#[test]
+fn warns_if_two_versions_define_a_traefik_router_differently() {
+    let file = |words: &str, router: &str, rule: &str| {
+        let mut file = stack("shop", &format!("web {words}"));
+        let container = Arc::make_mut(&mut file.services.get_mut("web").unwrap().container);
+        let key = format!("traefik.http.routers.{router}.rule");
+        container.labels.insert(key, rule.to_owned());
+        file
+    };
+    for (words, router, rule, warns) in [
+        ("v2", "app", "Host(`b`)", true),
+        ("v2", "app", "Host(`a`)", false),
+        ("v2", "other", "Host(`b`)", false),
+        ("v2 volume data", "app", "Host(`b`)", false),
+    ] {
+        let mut world = World::new();
+        let (stack, options) = (file("v1", "app", "Host(`a`)"), DeployOptions::default());
+        world.command(Command::Deploy { stack, options }).unwrap();
+        world.finish_update();
+        let (state, options) = (world.plane.state(), DeployOptions::default());
+        let plan = deployment(state, file(words, router, rule), options, state.at).unwrap();
+        let warnings = plan.services[0].warnings.concat();
+        assert_eq!(
+            warnings.contains("`traefik.http.routers.app`"),
+            warns,
+            "{words} {rule}"
+        );
+    }
+}

@@ -1,6 +1,6 @@
 //! Warns about changes that may leave clients without a container, whatever the update order.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use wharfie_model::node::NodeState;
@@ -9,7 +9,7 @@ use wharfie_model::task::{Task, TaskState};
 
 use super::{Plan, loses_network};
 use crate::assignment::assigned_rules;
-use crate::reconcile::slot;
+use crate::reconcile::{rollout, slot};
 use crate::state::State;
 use crate::state::ingress::is_ingress_node;
 
@@ -19,6 +19,7 @@ pub(super) fn of(before: &State, commanded: &State, service: &Service) -> Vec<St
     warnings.extend(moved_names(before, commanded, service));
     warnings.extend(separated(before, commanded, service));
     warnings.extend(lost_address(before, commanded, service));
+    warnings.extend(conflicting_labels(before, service));
     warnings.extend(silent_nodes(before, service));
     warnings.extend(outdated_rules(before, commanded, service));
     warnings.extend(scale_down(before, service));
@@ -32,10 +33,14 @@ pub(super) fn mark_interruptions(plan: &mut Plan, before: &State, commanded: &St
     for service in &mut plan.services {
         let row = commanded.service_named(&plan.stack, &service.name);
         if let (Some(how), Some(row)) = (&mut service.replacement, row) {
-            how.interrupts |= !handovers(before, commanded, row).is_empty()
+            let has_downtime = !handovers(before, commanded, row).is_empty()
                 || separated(before, commanded, row).is_some()
-                || lost_address(before, commanded, row).is_some();
+                || lost_address(before, commanded, row).is_some()
+                || conflicting_labels(before, row).is_some();
+            how.interrupts |= has_downtime;
+            how.clients_wait &= !has_downtime;
             if loses_network(before, commanded, row) {
+                how.clients_wait = false;
                 how.order = UpdateOrder::StopFirst;
                 how.interrupts = true;
                 how.reason = Some("its network is replaced".to_owned());
@@ -153,6 +158,34 @@ fn lost_address(before: &State, commanded: &State, service: &Service) -> Option<
             peers.join(", ")
         )
     })
+}
+
+/// Warns if old and new containers that run side by side define a Traefik router, service or middleware differently.
+/// Traefik 3.7 then drops it for both.
+fn conflicting_labels(before: &State, service: &Service) -> Option<String> {
+    let old = serving(before, service).filter(|old| old.version != service.version)?;
+    let is_alone = service.spec.mode == ServiceMode::Replicated { replicas: 1 }
+        && rollout::update_order(service) == UpdateOrder::StopFirst;
+    let (old, new) = (traefik_objects(&old.spec), traefik_objects(&service.spec));
+    let (name, _) = (new.iter().filter(|_| !is_alone))
+        .find(|(name, labels)| old.get(*name).is_some_and(|known| known != *labels))?;
+    Some(format!(
+        "its old and new containers define `{name}` differently, so Traefik drops that until the update has finished; to avoid downtime, give the changed one a new name"
+    ))
+}
+
+/// Groups labels such as `traefik.http.routers.app.rule` by their first four parts.
+fn traefik_objects(spec: &ServiceSpec) -> BTreeMap<&str, Vec<(&String, &String)>> {
+    let mut objects: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+    for (key, value) in &spec.container.labels {
+        if key.starts_with("traefik.")
+            && let Some((end, _)) = key.match_indices('.').nth(3)
+        {
+            let (name, _) = key.split_at(end);
+            objects.entry(name).or_default().push((key, value));
+        }
+    }
+    objects
 }
 
 /// Returns a service as it was before the command, if it was serving and is not being removed.

@@ -16,6 +16,8 @@ mod fencing;
 mod fleet;
 mod global;
 mod identity;
+mod interruptions;
+mod members;
 mod mode_changes;
 mod network_changes;
 mod older_containers;
@@ -39,6 +41,7 @@ mod silent_nodes;
 mod steps;
 mod successors;
 mod superseded_updates;
+mod ties;
 mod unnamed_data;
 mod volume_copies;
 

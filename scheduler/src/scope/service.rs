@@ -22,6 +22,7 @@ pub(super) fn review(review: &mut Review<'_>, spec: &ServiceSpec) {
                 start_timeout: _,
                 progress_deadline: _,
                 drain_timeout: _,
+                queue_timeout: _,
                 max_unavailable: _,
                 autoscale: _,
                 // It follows a name that the API has admitted.

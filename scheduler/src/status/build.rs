@@ -132,6 +132,7 @@ pub fn of(state: &State, stack: &str) -> StackStatus {
             .filter_map(|node| state.nodes.get(node))
             .any(|node| node.status == NodeStatus::Down),
         blocked_removals: blocked_removals(state, stack),
+        required_nodes: super::required_nodes::of(state, stack),
     }
 }
 

@@ -109,6 +109,7 @@ pub(super) fn routes() -> HttpIngress {
         rules: None,
         backends: vec![backend.parse::<SocketAddr>().unwrap()],
         measured: None,
+        queue_timeout: None,
         canary: None,
     };
     let with_rules = |path: &str, rules: RouteRules| AssignedRoute {

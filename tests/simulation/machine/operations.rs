@@ -263,6 +263,7 @@ fn starting() -> Health {
         last_probe: None,
         is_paused: false,
         healthy_after: None,
+        was_healthy: false,
     }
 }
 

@@ -232,6 +232,7 @@ pub(super) fn schedule(random: &mut Random) -> Arc<Schedule> {
 
 fn restart_policy(random: &mut Random, service: &str) -> RestartPolicy {
     use RestartCondition::{Always, Never, OnFailure, UnlessStopped};
+    use wharfie_model::service::UnhealthyPolicy::{Restart, RestartIfOnceHealthy};
     let conditions: &[_] = if is_job(service) {
         &[Never, OnFailure]
     } else {
@@ -242,6 +243,8 @@ fn restart_policy(random: &mut Random, service: &str) -> RestartPolicy {
         delay: Duration::from_millis(random.between(100, 1000)),
         max_attempts: random.index(3) as u32,
         window: duration(random, 5000).unwrap_or_default(),
+        // A clone keeps the other choices of the pinned seeds as they are.
+        on_unhealthy: *(random.clone()).pick(&[Restart, RestartIfOnceHealthy]),
     }
 }
 
@@ -266,6 +269,7 @@ fn update_policy(random: &mut Random) -> UpdatePolicy {
         start_timeout: duration(random, 5000),
         progress_deadline: duration(random, 8000),
         drain_timeout: duration(random, 2000),
+        queue_timeout: None,
         // A clone keeps the other choices of the pinned seeds as they are.
         max_unavailable: random.clone().happens(700).then_some(1),
         canary: random.happens(400).then(|| Canary {

@@ -298,6 +298,7 @@ fn free_network() -> Result<AssignedNetwork, BuildError> {
         masquerade: true,
         names: BTreeMap::new(),
         fallback_names: BTreeSet::new(),
+        queues: Vec::new(),
         virtual_addresses: Vec::new(),
         overlay: None,
     })

@@ -78,6 +78,7 @@ impl NameServers {
                         ..service.clone()
                     })
                     .collect(),
+                queues: Vec::new(),
                 overlay: None,
                 ..network.clone()
             })

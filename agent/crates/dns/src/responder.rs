@@ -147,17 +147,23 @@ fn records(
 
 /// Returns the answer for a name of the container's own service, or `None` for other names.
 ///
-/// A server cannot bind to a virtual IP, so the container's own address comes first. The virtual IP
-/// follows only if it routes to other replicas.
+/// The containers take the place of the virtual IP, as in Docker Compose: a server cannot bind to it, and a replica that
+/// looks for its peers could end up calling itself. The container's own address comes first.
 fn own_first(addresses: &[IpAddr], zones: &Zones, view: &DnsView) -> Option<Vec<IpAddr>> {
     let own = |address: &IpAddr| view.virtual_addresses.get(address).copied();
     let mut answer: Vec<IpAddr> = addresses.iter().filter_map(own).collect();
     if answer.is_empty() {
         return None;
     }
-    let leads_to_others =
-        |address: &&IpAddr| own(address).is_none() || !zones.is_single(&view.networks, **address);
-    answer.extend(addresses.iter().filter(leads_to_others));
+    for address in addresses {
+        match own(address) {
+            Some(own) => {
+                let replicas = zones.replicas(&view.networks, *address).iter();
+                answer.extend(replicas.filter(|other| **other != own));
+            }
+            None => answer.push(*address),
+        }
+    }
     Some(answer)
 }
 

@@ -1,6 +1,6 @@
 //! The DNS zones of this host's networks: one for each network, visible to its containers only. Pure.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 
 use ipnet::IpNet;
@@ -22,8 +22,8 @@ struct Zone {
     fallback_names: BTreeSet<String>,
     /// The name of the container or service of each address, for reverse lookups.
     reverse: HashMap<IpAddr, String>,
-    /// The virtual IPs of services with one replica.
-    single: HashSet<IpAddr>,
+    /// The containers of each virtual IP that has several replicas.
+    replicas: HashMap<IpAddr, Vec<IpAddr>>,
 }
 
 /// The result of a lookup in the zones of some networks.
@@ -67,11 +67,10 @@ impl Zones {
             })
     }
 
-    /// Returns whether the address is the virtual IP of a single-replica service on one of these
-    /// networks.
-    pub(super) fn is_single(&self, networks: &[NetworkId], address: IpAddr) -> bool {
+    /// Returns the containers of a virtual IP on one of these networks, if it has several replicas.
+    pub(super) fn replicas(&self, networks: &[NetworkId], address: IpAddr) -> &[IpAddr] {
         let mut zones = networks.iter().filter_map(|id| self.0.get(id));
-        zones.any(|zone| zone.single.contains(&address))
+        (zones.find_map(|zone| zone.replicas.get(&address))).map_or(&[], Vec::as_slice)
     }
 
     /// Looks up the name of an address on one of these networks.
@@ -121,9 +120,9 @@ impl Zone {
             names: network.names.clone(),
             fallback_names: network.fallback_names.clone(),
             reverse,
-            single: (network.virtual_addresses.iter())
-                .filter(|service| service.is_single)
-                .map(|service| service.address)
+            replicas: (network.virtual_addresses.iter())
+                .filter(|service| !service.replicas.is_empty())
+                .map(|service| (service.address, service.replicas.clone()))
                 .collect(),
         }
     }

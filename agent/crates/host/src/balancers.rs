@@ -8,7 +8,8 @@
 //!
 //! Only the latest assignment matters; one that arrives in the meantime is applied next. A starting
 //! container gets the latest assignment's virtual addresses before its program runs. Containers
-//! that this node cannot reach are left out: see [`routing`](super::routing).
+//! that this node cannot reach are left out: see [`routing`](super::routing). Connections in the [`queues`](super::queues) go
+//! on only after these changes.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -17,6 +18,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 use wharfie_model::assignment::{AssignedNetwork, Assignment, IngressPort, PeerState};
 use wharfie_model::id::{ContainerId, NetworkId};
@@ -24,6 +26,7 @@ use wharfie_network::{HttpListener, NetworkError};
 use wharfie_node::host::HostEvent;
 use wharfie_sys::error_chain::ErrorChain;
 
+use super::queues::Change;
 use super::routing::Routing;
 use super::{LinuxHost, has_namespaces};
 
@@ -39,16 +42,20 @@ pub(super) async fn run(host: Weak<LinuxHost>, mut announced: watch::Receiver<Ar
         .upgrade()
         .map_or_else(Vec::new, |host| host.drivers.networks.ingress_ports());
     let mut ended = Arc::default();
-    while next_assignment(&host, &mut announced).await.is_some() {
+    let mut timeout_at = None;
+    while (next_assignment(&host, &mut announced, timeout_at).await).is_some() {
         let routing = announced.borrow_and_update().clone();
         let assignment = &routing.assignment;
         let Some(host) = host.upgrade() else { return };
+        host.queue_all(assignment, Change::Extend).await;
         let (is_published, is_routed, is_host_balanced, is_balanced) = tokio::join!(
             host.publish(&mut published, &assignment.published),
             host.route(assignment),
             host.balance_host(&assignment.networks),
             host.balance_all(),
         );
+        timeout_at = host.queues.next_deadline(Instant::now());
+        host.queue_all(assignment, Change::Replace).await;
         let has_rules = is_published && is_host_balanced && is_balanced;
         let is_applied = has_rules && is_routed;
         if has_rules && ended != routing.unreachable {
@@ -70,17 +77,19 @@ pub(super) async fn run(host: Weak<LinuxHost>, mut announced: watch::Receiver<Ar
     }
 }
 
-/// Waits for an assignment, and in the meantime binds the ports that other programs release.
+/// Waits for an assignment or for the timeout of a queue, and in the meantime binds the ports that other programs release.
 /// Returns `None` if the host is dropped.
 async fn next_assignment(
     host: &Weak<LinuxHost>,
     announced: &mut watch::Receiver<Arc<Routing>>,
+    timeout_at: Option<Instant>,
 ) -> Option<()> {
     let networks = host.upgrade()?.drivers.networks.clone();
     loop {
         let must_retry = !networks.unpublished_ports().is_empty();
         tokio::select! {
             changed = announced.changed() => return changed.ok(),
+            () = sleep_until(timeout_at.unwrap_or_else(Instant::now)), if timeout_at.is_some() => return Some(()),
             () = tokio::time::sleep(PORT_RETRY_INTERVAL), if must_retry => {}
         }
         if let Err(error) = networks.retry_unpublished_ports().await {

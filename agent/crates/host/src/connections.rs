@@ -23,6 +23,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a container must have no open connections. A client may have resolved its address or
 /// sent a first packet just before the container left the load balancers.
 const QUIET_TIME: Duration = Duration::from_millis(100);
+/// Replaces both while new connections wait for the container's successor. None can arrive late then, whatever address its
+/// client has resolved.
+pub(super) const HURRIED_INTERVAL: Duration = Duration::from_millis(10);
 /// How long a connection must have carried no data before an update goes on without waiting for it.
 const IDLE_TIME: Duration = Duration::from_millis(500);
 
@@ -35,7 +38,21 @@ impl LinuxHost {
     /// Returns when the container has had no open connection for a moment, or after `limit`. A connection
     /// that has been idle for `limit` does not count. Reports when only idle connections are left.
     pub(super) async fn drain(&self, container: &ContainerId, limit: Duration) {
+        let pid = self.running().get(container).map(|it| it.pid);
+        if let Some(pid) = pid.filter(|_| self.has_waiting_clients(container)) {
+            let (container, ports) = (container.clone(), listening_ports(pid).await);
+            // The receiver lives as long as the process.
+            let _ = (self
+                .event_tx
+                .send(HostEvent::Listening { container, ports }))
+            .await;
+        }
         self.wait_for_load_balancers(container).await;
+        let (poll_interval, quiet_time) = if self.has_waiting_clients(container) {
+            (HURRIED_INTERVAL, HURRIED_INTERVAL)
+        } else {
+            (POLL_INTERVAL, QUIET_TIME)
+        };
         let observed = match self.drivers.containers.observe(container).await {
             Ok(observed) => observed,
             Err(error) => {
@@ -67,12 +84,18 @@ impl LinuxHost {
                     // The receiver lives as long as the process.
                     let _ = (self.event_tx.send(HostEvent::ConnectionsIdle { container })).await;
                 }
-            } else if read_at - *quiet_since.get_or_insert(read_at) >= QUIET_TIME {
+            } else if read_at - *quiet_since.get_or_insert(read_at) >= quiet_time {
                 return;
             }
             // Reading takes milliseconds, which should not add to the interval.
-            sleep_until(read_at + POLL_INTERVAL).await;
+            sleep_until(read_at + poll_interval).await;
         }
+    }
+
+    fn has_waiting_clients(&self, container: &ContainerId) -> bool {
+        let assignment = self.announced_tx.borrow();
+        let mut tasks = assignment.tasks.iter();
+        tasks.any(|task| task.container == *container && task.waiting_clients.is_some())
     }
 }
 

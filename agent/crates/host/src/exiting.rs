@@ -44,6 +44,23 @@ impl LinuxHost {
             .await;
         });
     }
+
+    /// Reports at once if a container's process is exiting. A caller that has noticed it before the watcher would otherwise
+    /// let the container count as ready for a moment.
+    pub(super) async fn report_if_exiting(&self, task: &AssignedTask, pid: u32) {
+        if has_namespaces(pid) || has_other_threads(pid) {
+            return;
+        }
+        let event = HostEvent::Exiting {
+            container: task.container.clone(),
+            task: task.id.clone(),
+            at: self.drivers.clock.date(),
+        };
+        // The receiver lives as long as the process.
+        let _ = self.event_tx.send(event).await;
+        // The node takes events and the results of operations in any order.
+        sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// Returns whether only the main thread has ended, as after pthread_exit(3).

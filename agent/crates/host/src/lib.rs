@@ -62,6 +62,7 @@ pub mod peers;
 pub mod plugins;
 mod prepare;
 mod probe;
+mod queues;
 pub mod reachability;
 mod readiness;
 mod routing;
@@ -133,6 +134,7 @@ pub struct LinuxHost {
     /// The running containers that this process has started or adopted.
     running: Mutex<BTreeMap<ContainerId, RunningContainer>>,
     databases: databases::Servers,
+    queues: queues::Queues,
     /// The last assignment.
     announced_tx: watch::Sender<Arc<Assignment>>,
     /// The last assignment without the unreachable containers, for [`balancers`].
@@ -165,6 +167,7 @@ impl LinuxHost {
             event_tx: event_tx.clone(),
             running: Mutex::default(),
             databases: databases::Servers::default(),
+            queues: queues::Queues::default(),
             announced_tx: watch::Sender::default(),
             routing_tx,
             applied_tx: watch::Sender::default(),

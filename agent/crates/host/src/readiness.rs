@@ -2,7 +2,8 @@
 //!
 //! A declared port is no promise: a worker often shares its image with a server. So a container is held
 //! back only for the ports on which another container of its service accepts connections. A service that
-//! sleeps is always held back for the ports of its routes.
+//! sleeps is always held back for the ports of its routes. If no other container is left, the ports on which the last one
+//! was listening count.
 //!
 //! ```text
 //! start ─► listens on all declared ports ─────────────────────────────────► ready
@@ -23,10 +24,11 @@ use tracing::warn;
 use wharfie_model::assignment::VirtualAddress;
 use wharfie_model::container::Protocol;
 use wharfie_model::id::TaskId;
+use wharfie_model::interruption::WaitingClients;
 use wharfie_node::host::Run;
 use wharfie_sys::namespace::NetworkNamespace;
 
-use crate::connections::{Listeners, listening_ports};
+use crate::connections::{HURRIED_INTERVAL, Listeners, listening_ports};
 use crate::{LinuxHost, has_namespaces};
 
 /// How long a start waits for a first port before the other containers are asked.
@@ -35,6 +37,7 @@ const LISTEN_TIMEOUT: Duration = Duration::from_secs(1);
 const STANDBY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The limit for further ports that are not published: the new version may have dropped them.
 const OTHER_PORTS_TIMEOUT: Duration = Duration::from_secs(15);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Allows for one lost SYN.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
 const MAX_ASKED_CONTAINERS: usize = 3;
@@ -49,6 +52,14 @@ impl LinuxHost {
         run: &Run,
         Listeners { pid, ports }: Listeners,
     ) -> bool {
+        if let Some(clients) = waiting_clients(run) {
+            // Undeclared ports may be random, or may have changed with the version: the first one will do.
+            let recorded = self.record_awaited(run, &(&clients.ports & &ports)).await;
+            if let Err(error) = &recorded {
+                warn!(%error, "cannot wait for the ports of a container");
+            }
+            return recorded.is_err();
+        }
         let others = other_containers(run);
         // The first container of a single-replica service takes no connections away from another one.
         let is_balanced = run.task.uses_ingress
@@ -58,7 +69,10 @@ impl LinuxHost {
         if ports.is_empty() || !is_balanced || run.task.interfaces.is_empty() {
             return true;
         }
-        let listening = wait_for(pid, LISTEN_TIMEOUT, |listening| !listening.is_empty()).await;
+        let listening = wait_for(pid, LISTEN_TIMEOUT, POLL_INTERVAL, |listening| {
+            !listening.is_empty()
+        })
+        .await;
         let missing = &ports - &listening;
         // A sidecar that serves the ports joins only a running container.
         let has_no_model = others.is_empty() && !run.task.must_listen;
@@ -86,17 +100,14 @@ impl LinuxHost {
                     .iter()
                     .filter(|_| run.task.must_listen),
             );
-            let awaited = Vec::from_iter(
+            let awaited = BTreeSet::from_iter(
                 missing
                     .iter()
-                    .filter(|port| accepted.contains(port) || accepted.contains(&former(port))),
+                    .filter(|port| accepted.contains(port) || accepted.contains(&former(port)))
+                    .copied(),
             );
             if !awaited.is_empty() {
-                tokio::fs::write(
-                    self.record_path(run),
-                    serde_json::to_vec(&(&run.task.id, &awaited))?,
-                )
-                .await?;
+                self.record_awaited(run, &awaited).await?;
             }
             io::Result::Ok(awaited.is_empty())
         };
@@ -144,6 +155,15 @@ impl LinuxHost {
         let Some((pid, awaited)) = pid.zip(self.awaited_ports(run).await) else {
             return;
         };
+        if let Some(clients) = waiting_clients(run) {
+            let has_begun = |listening: &BTreeSet<u16>| !listening.is_empty();
+            if has_begun(&wait_for(pid, clients.timeout, HURRIED_INTERVAL, has_begun).await) {
+                // The new version may have dropped a port. The clients of the others must be served before their timeout.
+                let limit = OTHER_PORTS_TIMEOUT.min(clients.timeout / 2);
+                wait_for(pid, limit, HURRIED_INTERVAL, |it| it.is_superset(&awaited)).await;
+            }
+            return self.report_if_exiting(&run.task, pid).await;
+        }
         let is_update = run.task.replaces.is_some() && run.task.restarts == 0;
         let limit = if is_update || run.task.must_listen {
             Duration::MAX
@@ -154,8 +174,8 @@ impl LinuxHost {
         let published = &awaited & &targets.chain(run.task.routed_ports.clone()).collect();
         let has_begun =
             |listening: &BTreeSet<u16>| !listening.is_empty() && listening.is_superset(&published);
-        if has_begun(&wait_for(pid, limit, has_begun).await) {
-            wait_for(pid, OTHER_PORTS_TIMEOUT, |listening| {
+        if has_begun(&wait_for(pid, limit, POLL_INTERVAL, has_begun).await) {
+            wait_for(pid, OTHER_PORTS_TIMEOUT, POLL_INTERVAL, |listening| {
                 listening.is_superset(&awaited)
             })
             .await;
@@ -169,12 +189,23 @@ impl LinuxHost {
         (task == run.task.id).then_some(ports)
     }
 
+    async fn record_awaited(&self, run: &Run, ports: &BTreeSet<u16>) -> io::Result<()> {
+        let record = serde_json::to_vec(&(&run.task.id, ports))?;
+        tokio::fs::write(self.record_path(run), record).await
+    }
+
     fn record_path(&self, run: &Run) -> PathBuf {
         self.drivers
             .containers
             .directory(&run.task.container)
             .join(RECORD)
     }
+}
+
+/// Returns the clients that wait for a container to listen. A sidecar that serves the ports joins only a running container.
+fn waiting_clients(run: &Run) -> Option<&WaitingClients> {
+    let clients = run.task.waiting_clients.as_ref();
+    clients.filter(|it| !it.ports.is_empty() && !run.task.has_network_sidecars)
 }
 
 fn own_services(run: &Run) -> impl Iterator<Item = &VirtualAddress> {
@@ -200,6 +231,7 @@ fn other_containers(run: &Run) -> Vec<IpAddr> {
 async fn wait_for(
     pid: u32,
     limit: Duration,
+    max_interval: Duration,
     are_enough: impl Fn(&BTreeSet<u16>) -> bool,
 ) -> BTreeSet<u16> {
     let started_at = Instant::now();
@@ -209,10 +241,7 @@ async fn wait_for(
             return listening;
         }
         // A small program listens within a few milliseconds.
-        sleep(
-            (started_at.elapsed() / 4).clamp(Duration::from_millis(2), Duration::from_millis(200)),
-        )
-        .await;
+        sleep((started_at.elapsed() / 4).clamp(Duration::from_millis(2), max_interval)).await;
     }
 }
 

@@ -134,7 +134,10 @@ impl LinuxHost {
                 let listeners = Listeners::declared(run, Some(&image), pid);
                 let health = self.register(run, &defaults, listeners.clone(), started_at, None);
                 self.balance_again(run, pid).await;
-                let is_ready = health.is_some() || self.is_ready_soon(run, listeners).await;
+                let ignores_health =
+                    (task.waiting_clients.as_ref()).is_some_and(|it| it.ignores_health);
+                let is_ready =
+                    health.is_some() && !ignores_health || self.is_ready_soon(run, listeners).await;
                 Ok(Done::Started {
                     pid,
                     started_at,
@@ -290,6 +293,7 @@ impl LinuxHost {
             upstream: upstream(&self.complete(run)),
         };
         self.drivers.dns.serve(id, pid, view).await?;
+        self.queue_in(id, pid).await;
         (self.balance(id, pid, &ids(&run.networks)).await).map_err(OpError::from)
     }
 
@@ -409,6 +413,7 @@ impl LinuxHost {
             probe.abort();
         }
         self.databases.release(container);
+        self.close_queue(container).await;
         self.drivers.dns.stop(container).await;
         let disconnected = self.drivers.networks.disconnect(container).await;
         let wiped = self.drivers.secrets.remove(container).await;

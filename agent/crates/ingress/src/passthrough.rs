@@ -55,11 +55,16 @@ async fn container(
     mut table: watch::Receiver<Arc<RouteTable>>,
 ) -> Option<(ContainerStream, Option<Flight>)> {
     let mut refused: Vec<SocketAddr> = Vec::new();
+    let mut was_queued = false;
     let (mut waiting, started) = (None, Instant::now());
     loop {
         let route = table.borrow_and_update().passthrough(host)?.clone();
         let rules = route.rules.as_ref()?;
-        let is_late = started.elapsed() > route.wake_timeout.unwrap_or(MAX_WAIT);
+        let limit = route.wake_timeout.max(route.queue_timeout);
+        // A container that has just arrived gets its turn, even if the wait for it was long.
+        let has_arrived = refused.is_empty() && route.pools().any(|it| !it.backends.is_empty());
+        let is_late = started.elapsed() > limit.unwrap_or(MAX_WAIT) && !(has_arrived && was_queued);
+        was_queued = route.queue_timeout.is_some();
         if is_late || rules.defect.is_some() || !rules.allows(client) {
             return None;
         }

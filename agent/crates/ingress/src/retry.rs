@@ -281,6 +281,7 @@ impl Clients {
             let waited = started.elapsed();
             let left = route
                 .wake_timeout
+                .max(route.queue_timeout)
                 .unwrap_or(MAX_WAIT)
                 .saturating_sub(waited);
             if left.is_zero() {

@@ -419,6 +419,7 @@ mod tests {
             rules: None,
             backends: vec![listener.local_addr().unwrap()],
             measured: None,
+            queue_timeout: None,
             canary: None,
         }];
         let http = HttpIngress {

@@ -52,6 +52,8 @@ pub(super) struct Route {
     pub(super) gauge: Option<Arc<Gauge>>,
     /// How long a request waits for a container, if the service may be asleep.
     pub(super) wake_timeout: Option<Duration>,
+    /// As in [`AssignedRoute::queue_timeout`].
+    pub(super) queue_timeout: Option<Duration>,
     pub(super) protocol: BackendProtocol,
     pub(super) rules: Option<Arc<Rules>>,
     path: String,
@@ -220,6 +222,7 @@ impl Route {
                 .map(|it| backends.meters.meter(&it.service, it.version, max_latency)),
             gauge: (route.measured.as_ref()).map(|it| backends.gauges.gauge(&it.service)),
             wake_timeout: route.measured.as_ref().and_then(|it| it.wake_timeout),
+            queue_timeout: route.queue_timeout,
             protocol: route.protocol,
             rules,
             path: route.path.clone(),
@@ -354,6 +357,7 @@ mod tests {
                     "10.0.0.2:80".parse().unwrap(),
                 ],
                 measured: None,
+                queue_timeout: None,
                 canary: None,
             }
         });

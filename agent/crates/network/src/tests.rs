@@ -236,6 +236,7 @@ fn network(number: u8) -> AssignedNetwork {
         masquerade: true,
         names: BTreeMap::new(),
         fallback_names: Default::default(),
+        queues: Vec::new(),
         virtual_addresses: Vec::new(),
     }
 }
@@ -913,6 +914,7 @@ fn a_virtual_address_balances_between_its_backends() {
         let service = |backends: &[u8]| VirtualAddress {
             service: "web".to_owned(),
             is_single: false,
+            replicas: Vec::new(),
             direct_clients: Vec::new(),
             address: [10, 99, 1, 200].into(),
             backends: backends

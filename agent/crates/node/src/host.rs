@@ -171,6 +171,8 @@ pub struct Draining {
     /// Whether all remaining connections have been idle at some point.
     pub is_idle: bool,
     pub is_over: bool,
+    /// The TCP ports on which the container was listening at the beginning.
+    pub listened_on: Option<Arc<BTreeSet<u16>>>,
 }
 
 /// The progress of stopping a container.
@@ -421,6 +423,11 @@ pub enum HostEvent {
         container: ContainerId,
         task: TaskId,
         at: Timestamp,
+    },
+    /// A container that begins to drain is listening on these TCP ports.
+    Listening {
+        container: ContainerId,
+        ports: BTreeSet<u16>,
     },
     /// A draining container has only idle connections left.
     ConnectionsIdle { container: ContainerId },

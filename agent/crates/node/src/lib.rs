@@ -360,6 +360,7 @@ impl<H: Host> NodeLoop<H> {
                     left_at: wanted.assignment.number(),
                     is_idle: false,
                     is_over: false,
+                    listened_on: None,
                 });
             }
         }
@@ -558,6 +559,12 @@ impl<H: Host> NodeLoop<H> {
             } => {
                 if let Some(current) = self.observed.containers.get_mut(&container) {
                     current.exiting = Some((task, at));
+                }
+            }
+            HostEvent::Listening { container, ports } => {
+                let current = self.observed.containers.get_mut(&container);
+                if let Some(draining) = current.and_then(|it| it.draining.as_mut()) {
+                    draining.listened_on = Some(Arc::new(ports));
                 }
             }
             HostEvent::ConnectionsIdle { container } => {

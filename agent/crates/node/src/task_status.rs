@@ -91,6 +91,7 @@ pub fn status(
     status.anonymous_mounts.clone_from(&own.anonymous_mounts);
     status.borrowed_volumes.clone_from(&own.borrowed_volumes);
     status.ports.clone_from(&own.ports);
+    status.listened_on = own.draining.as_ref().and_then(|it| it.listened_on.clone());
     let missing_interface = missing_interface(task, own);
     status.warnings = (own.warnings.iter().cloned())
         .chain(missing_interface)

@@ -97,6 +97,7 @@ pub struct HealthMonitor {
     recent: VecDeque<Probe>,
     paused_at: Option<Timestamp>,
     healthy_after: Option<Duration>,
+    was_healthy: bool,
 }
 
 impl HealthMonitor {
@@ -111,6 +112,7 @@ impl HealthMonitor {
             recent: VecDeque::new(),
             paused_at: None,
             healthy_after: None,
+            was_healthy: false,
         }
     }
 
@@ -120,6 +122,7 @@ impl HealthMonitor {
         self.status = last.status;
         self.failing_streak = last.failing_streak;
         self.healthy_after = last.healthy_after;
+        self.was_healthy = last.was_healthy;
         self
     }
 
@@ -169,6 +172,7 @@ impl HealthMonitor {
         probe.output.truncate(MAX_PROBE_OUTPUT_BYTES);
         if probe.outcome == ProbeOutcome::Exited(0) {
             self.status = HealthStatus::Healthy;
+            self.was_healthy = true;
             self.failing_streak = 0;
         } else if !self.in_start_period(probe.started_at) {
             self.failing_streak = self.failing_streak.saturating_add(1);
@@ -202,6 +206,7 @@ impl HealthMonitor {
             last_probe: self.recent.back().map(|probe| probe.summary(&self.check)),
             is_paused: self.paused_at.is_some(),
             healthy_after: self.healthy_after,
+            was_healthy: self.was_healthy,
         }
     }
 

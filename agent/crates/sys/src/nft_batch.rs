@@ -57,6 +57,17 @@ impl Table {
         self.message(NEW_TABLE, libc::NLM_F_CREATE, &[])
     }
 
+    /// Adds a table that belongs to the sending socket. No other program can change it, and the kernel deletes it when the
+    /// socket is closed. Needs Linux 5.12.
+    pub fn add_owned(self) -> BatchMessage {
+        const NFT_TABLE_F_OWNER: u32 = 2;
+        self.message(
+            NEW_TABLE,
+            libc::NLM_F_CREATE,
+            &numbers(&[(2, NFT_TABLE_F_OWNER)]),
+        )
+    }
+
     pub fn delete(self) -> BatchMessage {
         self.message(DELETE_TABLE, 0, &[])
     }
@@ -151,6 +162,30 @@ impl Rule {
         self.field_is(Field::Network(offset), &octets(address))
     }
 
+    /// `ip saddr 10.1.0.9`, in a table of the address's family.
+    pub fn source_is(self, address: IpAddr) -> Self {
+        let offset = if address.is_ipv4() { 12 } else { 8 };
+        self.field_is(Field::Network(offset), &octets(address))
+    }
+
+    /// `fib daddr type local`
+    pub fn destination_is_local(self) -> Self {
+        const ADDRESS_TYPE: u32 = 3;
+        const OF_DESTINATION: u32 = 1 << 1;
+        let lookup = numbers(&[(1, REGISTER), (2, ADDRESS_TYPE), (3, OF_DESTINATION)]);
+        (self.with("fib", &lookup)).equals(&u32::from(libc::RTN_LOCAL).to_ne_bytes())
+    }
+
+    /// `tcp flags & (syn | ack) == syn`
+    pub fn opens_connection(self) -> Self {
+        const SYN: u8 = 0x02;
+        const ACK: u8 = 0x10;
+        let (base, offset) = Field::Transport(13).base_and_offset();
+        let load = numbers(&[(1, REGISTER), (2, base), (3, offset), (4, 1)]);
+        let flags = self.protocol_is(libc::IPPROTO_TCP).with("payload", &load);
+        flags.masked(&[SYN | ACK]).equals(&[SYN])
+    }
+
     /// `meta l4proto tcp`
     pub fn protocol_is(self, protocol: i32) -> Self {
         self.meta(libc::NFT_META_L4PROTO).equals(&[protocol as u8])
@@ -165,10 +200,7 @@ impl Rule {
     pub fn has_dnat(self) -> Self {
         const IPS_DST_NAT: u32 = 1 << 5;
         let load = numbers(&[(1, REGISTER), (2, libc::NFT_CT_STATUS.cast_unsigned())]);
-        let mut mask = numbers(&[(1, REGISTER), (2, REGISTER), (3, 4)]);
-        mask.extend(data(4, &IPS_DST_NAT.to_ne_bytes()));
-        mask.extend(data(5, &[0; 4]));
-        let masked = self.with("ct", &load).with("bitwise", &mask);
+        let masked = self.with("ct", &load).masked(&IPS_DST_NAT.to_ne_bytes());
         masked.compare(libc::NFT_CMP_NEQ, &[0; 4])
     }
 
@@ -197,10 +229,30 @@ impl Rule {
     pub fn goto(self, chain: &str) -> Self {
         let mut verdict = numbers(&[(1, libc::NFT_GOTO.cast_unsigned())]);
         verdict.extend(text(2, chain));
-        let (mut data, mut immediate) = (Vec::new(), numbers(&[(1, VERDICT_REGISTER)]));
-        nested(&mut data, 2, &verdict);
-        nested(&mut immediate, 2, &data);
-        self.with("immediate", &immediate)
+        self.verdict(&verdict)
+    }
+
+    /// `accept`
+    pub fn accept(self) -> Self {
+        self.verdict(&numbers(&[(1, libc::NF_ACCEPT.cast_unsigned())]))
+    }
+
+    /// `queue num 7 bypass`
+    pub fn queue(self, number: u16) -> Self {
+        const BYPASS: u16 = 1;
+        let mut queue = Vec::new();
+        attribute(&mut queue, 1, &number.to_be_bytes());
+        attribute(&mut queue, 3, &BYPASS.to_be_bytes());
+        self.with("queue", &queue)
+    }
+
+    /// Like [`Self::queue`], through the `NFQUEUE` target of iptables (`struct xt_NFQ_info_v3`).
+    pub fn queue_with_xtables(self, number: u16) -> Self {
+        let (queues, bypass, padding) = (1, 1, 0);
+        let info = [number, queues, bypass, padding].map(u16::to_ne_bytes);
+        let mut target = [text(1, "NFQUEUE"), numbers(&[(2, 3)])].concat();
+        attribute(&mut target, 3, info.as_flattened());
+        self.with("target", &target)
     }
 
     /// `dnat to 10.1.0.2`
@@ -241,6 +293,20 @@ impl Rule {
         let mut reject = numbers(&[(1, libc::NFT_REJECT_ICMP_UNREACH.cast_unsigned())]);
         attribute(&mut reject, 2, &[code]);
         self.with("reject", &reject)
+    }
+
+    fn verdict(self, verdict: &[u8]) -> Self {
+        let (mut data, mut immediate) = (Vec::new(), numbers(&[(1, VERDICT_REGISTER)]));
+        nested(&mut data, 2, verdict);
+        nested(&mut immediate, 2, &data);
+        self.with("immediate", &immediate)
+    }
+
+    fn masked(self, mask: &[u8]) -> Self {
+        let mut bitwise = numbers(&[(1, REGISTER), (2, REGISTER), (3, mask.len() as u32)]);
+        bitwise.extend(data(4, mask));
+        bitwise.extend(data(5, &vec![0; mask.len()]));
+        self.with("bitwise", &bitwise)
     }
 
     fn meta(self, key: i32) -> Self {

@@ -52,6 +52,16 @@ pub fn print_remarks(accepted: &Accepted) {
     }
 }
 
+/// Names the nodes that a stack cannot run without, each with the services that need it.
+pub fn print_required_nodes(status: &StackStatus) {
+    let nodes = status.required_nodes.iter();
+    let nodes = nodes.map(|(node, services)| format!("{node} ({})", services.join(", ")));
+    let nodes = Vec::from_iter(nodes).join(", ");
+    if !nodes.is_empty() {
+        output::note(format!("The stack cannot run without {nodes}."));
+    }
+}
+
 /// Asks the node what a request about existing services would change. Fails if the node would refuse it.
 pub async fn plan_action(
     client: &Client,

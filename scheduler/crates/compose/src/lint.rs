@@ -8,6 +8,7 @@
 //! | file | subject |
 //! |---|---|
 //! | [`address`] | URLs in variables that do not reach the intended service |
+//! | [`docker`] | mounts of files that only Docker writes |
 //! | [`exposure`] | published databases, privileges, plain-text secrets |
 //! | [`image`] | tags |
 //! | [`order`] | dependencies that are never satisfied, or satisfied too early |
@@ -17,6 +18,7 @@
 
 mod address;
 mod allow;
+mod docker;
 mod exposure;
 mod image;
 mod known;
@@ -45,6 +47,7 @@ pub(super) fn lint(model: &Node, files: &dyn Files, problems: &mut Problems) {
     for service in linter.services.clone().values() {
         linter.image(service);
         linter.exposure(service);
+        linter.docker_directories(service);
         linter.files(service);
         linter.scripts(service);
         linter.databases(service);
@@ -76,6 +79,7 @@ pub(super) fn lint_for_up(
         .values()
         .filter(|service| is_selected(service.name));
     for service in selected {
+        linter.docker_directories(service);
         linter.files(service);
         linter.scripts(service);
         linter.order(service);

@@ -4,7 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use wharfie_model::dependency::Dependencies;
+use wharfie_model::host_tie::PathKind;
 use wharfie_syntax::diagnostic::Span;
+use wharfie_syntax::value::parse_bool;
 
 use super::context::LoadContext;
 use super::document::{Entry, Map, Node, Value};
@@ -29,6 +31,8 @@ pub(super) struct Selection {
     /// Whether `--all-resources` selects networks or volumes, in which case the project needs no
     /// service.
     pub(super) has_resources: bool,
+    /// As in [`Stack::written_paths`](wharfie_model::stack::Stack::written_paths).
+    pub(super) written_paths: BTreeSet<String>,
 }
 
 impl Selection {
@@ -84,6 +88,7 @@ pub(super) fn select(
     let Some(services) = model.get_mut("services").and_then(Node::as_map_mut) else {
         return selection;
     };
+    selection.written_paths = written_paths(services);
     services.retain(|name, entry| {
         let profiles = profiles_of(&entry.node);
         let is_active = profiles.is_empty()
@@ -110,6 +115,27 @@ pub(super) fn select(
         }
     }
     selection
+}
+
+/// A global service has its own files on each node, and all nodes have those of a shared mount.
+fn written_paths(services: &Map) -> BTreeSet<String> {
+    let is_global = |service: &Node| {
+        let mode = service.get("deploy").and_then(|it| it.get_str("mode"));
+        matches!(mode, Some("global" | "global-job"))
+    };
+    let is_shared = |mount: &Node| {
+        let shared = (mount.get(Allowances::KEY)).and_then(|it| it.get_str("shared"));
+        shared.and_then(parse_bool) == Some(true)
+    };
+    (services.values().map(|entry| &entry.node))
+        .filter(|service| !is_global(service))
+        .flat_map(|service| service.get("volumes").map(Node::items).unwrap_or_default())
+        .filter(|mount| mount.get_str("type") == Some("bind"))
+        .filter(|mount| mount.get_bool("read_only") != Some(true) && !is_shared(mount))
+        .filter_map(|mount| mount.get_str("source"))
+        .filter(|path| path.starts_with('/') && PathKind::of(path) == PathKind::Data)
+        .map(str::to_owned)
+        .collect()
 }
 
 fn awaited_completions(services: &Map) -> BTreeSet<String> {

@@ -81,6 +81,7 @@ pub(super) fn stack(
         volumes,
         secrets,
         configs,
+        written_paths: selection.written_paths.clone(),
         ..Stack::default()
     };
     stack.distribute_volume_templates();

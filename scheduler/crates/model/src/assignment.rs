@@ -22,6 +22,7 @@ use crate::container::{ContainerSpec, Protocol};
 use crate::fencing::Autonomy;
 use crate::http_route::BackendProtocol;
 use crate::id::{ContainerId, NetworkId, NodeId, ServiceId, TaskId};
+use crate::interruption::{AssignedQueue, WaitingClients};
 use crate::join::Join;
 use crate::load::MeasuredRoute;
 use crate::network::{Ipv6Subnet, NetworkDriver, ParentInterface};
@@ -139,6 +140,9 @@ pub struct AssignedTask {
     /// other container that would show what to wait for.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub must_listen: bool,
+    /// Set while the service is [interrupted](crate::interruption).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waiting_clients: Option<WaitingClients>,
     /// Granted generic resources of the node, as in [`Task::resources`]; the container's environment
     /// contains them too.
     ///
@@ -293,6 +297,9 @@ pub struct AssignedNetwork {
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub fallback_names: BTreeSet<String>,
     pub virtual_addresses: Vec<VirtualAddress>,
+    /// One for each interrupted service.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub queues: Vec<AssignedQueue>,
     /// Tunnels to the other nodes; `None` while there are none.
     #[serde(default)]
     pub overlay: Option<AssignedOverlay>,
@@ -454,6 +461,9 @@ pub struct AssignedRoute {
     /// Set if the node reports the route's requests to the leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub measured: Option<MeasuredRoute>,
+    /// How long a request waits for a backend. Set while the service is [interrupted](crate::interruption).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub queue_timeout: Option<Duration>,
     /// Set if some of the backends get only a share of the requests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub canary: Option<CanaryRoute>,
@@ -491,6 +501,9 @@ pub struct VirtualAddress {
     pub is_single: bool,
     /// Addresses of the serving containers in a stable order. If empty, connections are refused.
     pub backends: Vec<IpAddr>,
+    /// With several replicas: the containers that run or are about to. They find each other by the service's name.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub replicas: Vec<IpAddr>,
     /// Addresses of clients that bypass redirection: the peer replicas of a starting or stopping
     /// container that has this address.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

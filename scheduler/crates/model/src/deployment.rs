@@ -1,6 +1,7 @@
 //! A stack's history: its most recent deployments, each with the resulting definition.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -50,6 +51,9 @@ pub struct Deployment {
     /// One sentence for each service whose canaries were promoted, with the figures of their requests.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub promotions: Vec<String>,
+    /// By service: the longest time for which new connections waited during its update.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub waits: BTreeMap<String, Duration>,
     /// By volume: its data just before this deployment, as long as that is kept.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub snapshots: BTreeMap<String, LocalSnapshot>,

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::container::{ContainerSpec, PublishedPort};
 use super::http_route::HttpRoute;
 use super::id::{NO_STACK, NetworkId, ServiceId};
+use super::interruption::Interruption;
 use super::network::Attachment;
 use super::rebalance::Rebalance;
 use super::rollout::Rollout;
@@ -188,6 +189,21 @@ pub struct RestartPolicy {
     pub max_attempts: u32,
     /// Only failures within this time count against `max_attempts`; zero counts all.
     pub window: Duration,
+    pub on_unhealthy: UnhealthyPolicy,
+}
+
+/// When an unhealthy container counts as failed, so that its restart policy applies.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum UnhealthyPolicy {
+    /// Never, as in Docker.
+    Keep,
+    /// If it has been healthy since it started. Otherwise its check may be wrong, or its start slow.
+    #[default]
+    RestartIfOnceHealthy,
+    /// Always, as in Swarm.
+    Restart,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -210,6 +226,7 @@ impl Default for RestartPolicy {
             delay: Duration::from_millis(100),
             max_attempts: 0,
             window: Duration::ZERO,
+            on_unhealthy: UnhealthyPolicy::default(),
         }
     }
 }
@@ -256,6 +273,9 @@ pub struct UpdatePolicy {
     pub progress_deadline: Option<Duration>,
     /// How long open connections may drain before the stop signal.
     pub drain_timeout: Option<Duration>,
+    /// How long new connections wait while the last serving container is replaced. Zero refuses them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub queue_timeout: Option<Duration>,
     /// See [`Service::max_unavailable`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_unavailable: Option<u32>,
@@ -398,6 +418,9 @@ pub struct Service {
     /// A restart that has not reached all containers yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restart: Option<Box<RollingRestart>>,
+    /// Set while new connections wait for the service.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub interruption: Option<Box<Interruption>>,
     /// The moves that spread the containers over the nodes again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rebalance: Option<Box<Rebalance>>,

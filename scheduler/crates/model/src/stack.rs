@@ -1,11 +1,12 @@
 //! A stack: the resources of one Compose project, with final names and all variables resolved.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 use super::cluster::Secret;
 use super::content::ContentSpec;
+use super::id::NodeId;
 use super::image::{ResolvedImage, RetiredImage};
 use super::network::NetworkSpec;
 use super::service::ServiceSpec;
@@ -33,6 +34,9 @@ pub struct Stack {
     /// Directory of the Compose files, for `ls` and Compose's labels.
     pub working_dir: String,
     pub config_files: Vec<String>,
+    /// The sources of the writable bind mounts in the whole project, including those of services that are not selected.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub written_paths: BTreeSet<String>,
 }
 
 impl Stack {
@@ -63,6 +67,15 @@ pub struct StackRecord {
     pub name: String,
     pub working_dir: String,
     pub config_files: Vec<String>,
+    /// As in [`Stack::written_paths`].
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub written_paths: BTreeSet<String>,
+    /// The node for new data, and for the services that are [tied to a host](super::host_tie).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub home: Option<NodeId>,
+    /// The node with the devices of a service, by service, unless that is the home node.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub device_nodes: BTreeMap<String, NodeId>,
     /// Set by `down`; the row is removed with the stack's last service.
     pub removal: Option<StackRemoval>,
     /// Registry credentials for the stack's images, by registry, in the form of Docker's

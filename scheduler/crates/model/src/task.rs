@@ -270,6 +270,9 @@ pub struct TaskStatus {
     pub stale_namespace: bool,
     /// Chosen host ports, by [`PublishedPort::key`](super::container::PublishedPort::key).
     pub ports: BTreeMap<String, u16>,
+    /// The TCP ports on which the container was listening when its connections began to drain.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub listened_on: Option<Arc<BTreeSet<u16>>>,
     /// One sentence for each setting that the node cannot apply: limits that its kernel does not
     /// support, or deployed files where the node already has different ones.
     #[serde(default, skip_serializing_if = "<[String]>::is_empty")]
@@ -296,6 +299,7 @@ impl TaskStatus {
             borrowed_volumes: None,
             stale_namespace: false,
             ports: BTreeMap::new(),
+            listened_on: None,
             warnings: Box::default(),
         }
     }
@@ -399,6 +403,9 @@ pub struct Health {
     /// The time from the container's start to its first success, if that was an early probe.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub healthy_after: Option<Duration>,
+    /// Whether a probe of this run has succeeded.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub was_healthy: bool,
 }
 
 impl Health {

@@ -12,6 +12,7 @@
 use std::fmt;
 
 use super::container::{ContainerSpec, MountSource, NetworkMode, PublishedPort};
+use super::host_tie::PathKind;
 use super::service::{Service, ServiceMode, ServiceSpec, UpdateOrder};
 
 /// A reason to stop first. Its display text completes the sentence "the old container stops first,
@@ -164,7 +165,13 @@ fn shared_by(container: &ContainerSpec) -> Option<StopFirstReason> {
     let writable = container.mounts.iter().filter(|mount| !mount.read_only);
     let mut files = writable.filter_map(|mount| match &mount.source {
         MountSource::Volume { name, .. } => Some(StopFirstReason::Volume(name.clone())),
-        MountSource::Bind { path, .. } => Some(StopFirstReason::Path(path.clone())),
+        MountSource::Bind { path, .. } => {
+            let is_state = !matches!(
+                PathKind::of(path),
+                PathKind::EngineSocket | PathKind::Common
+            );
+            is_state.then(|| StopFirstReason::Path(path.clone()))
+        }
         // Leave this to the node: images declare such volumes, too.
         MountSource::Anonymous { .. } => None,
         MountSource::Image { .. } | MountSource::Tmpfs { .. } => None,

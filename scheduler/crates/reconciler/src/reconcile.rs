@@ -3,7 +3,7 @@
 //! ```text
 //! nodes ─► rebalance ─► schedule ─► copies ─► autoscale ─► services ─► reschedule ─► canary ─► rollout ─► restart ─► stop ─┐
 //!   ▲                                                                                                                      │
-//!   └─ until nothing changes ─ handover ◄─ reap ◄─ evaluate ◄─ place ◄─ allocate ◄─ gate ◄─ slot ◄─────────────────────────┘
+//!   └─ until nothing changes ─ interruptions ◄─ handover ◄─ reap ◄─ evaluate ◄─ place ◄─ allocate ◄─ gate ◄─ slot ◄────────┘
 //! ```
 //!
 //! Each pass adds one kind of change to the draft left by the previous passes. Passes are
@@ -17,6 +17,7 @@ pub mod data;
 pub mod disruption;
 pub mod fencing;
 pub mod gate;
+pub mod home;
 pub mod network_users;
 pub mod node_conditions;
 pub mod own_volumes;
@@ -27,10 +28,12 @@ pub mod restart;
 pub mod rolling_restart;
 pub mod rollout;
 pub mod slot;
+pub mod ties;
 
 pub mod ca_rotation;
 mod colocation;
 mod handover;
+mod interruptions;
 pub mod joined;
 pub mod nodes;
 pub mod placeholders;
@@ -99,7 +102,9 @@ fn round(draft: &mut Draft<'_>) -> Option<Timestamp> {
     fencing::pass(draft);
     reap::pass(draft);
     handover::pass(draft);
+    let next_timeout = interruptions::pass(draft);
     [
+        next_timeout,
         next_move,
         next_run,
         next_expiry,

@@ -241,7 +241,13 @@ impl State {
         self.index.mark_all_unsettled();
     }
 
-    /// Returns the services with placement constraints.
+    /// Returns the services for which new connections wait.
+    pub(crate) fn interrupted_services(&self) -> impl Iterator<Item = &Arc<Service>> {
+        let ids = self.index.interrupted();
+        ids.filter_map(|id| self.services.get(id))
+    }
+
+    /// Returns the services with placement constraints, or with a tie to their host.
     pub(crate) fn constrained_services(&self) -> impl Iterator<Item = &Arc<Service>> {
         let ids = self.index.constrained();
         ids.filter_map(|id| self.services.get(id))
@@ -512,6 +518,11 @@ impl State {
             Change::SetDeploymentOutcome(key, outcome) => {
                 if let Some(row) = self.deployments.get_mut(key) {
                     Arc::make_mut(row).outcome = outcome.clone();
+                }
+            }
+            Change::SetDeploymentWait(key, service, time) => {
+                if let Some(row) = self.deployments.get_mut(key) {
+                    Arc::make_mut(row).waits.insert(service.clone(), *time);
                 }
             }
             Change::RemoveDeployment(key) => drop(self.deployments.remove(key)),

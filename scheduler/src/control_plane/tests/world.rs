@@ -401,6 +401,7 @@ fn health_of(status: HealthStatus) -> Health {
         last_probe: failing.then(|| "connection refused".into()),
         is_paused: false,
         healthy_after: None,
+        was_healthy: true,
     }
 }
 
@@ -517,6 +518,15 @@ fn service(stack_name: &str, line: &str, stack: &mut Stack) -> ServiceSpec {
                         recursive: true,
                         writable_below: false,
                     },
+                });
+            }
+            "host-network" => container.network = NetworkMode::Host,
+            "device" => {
+                let path = words.next().unwrap();
+                container.devices.push(wharfie_model::container::Device {
+                    source: path.into(),
+                    target: path.into(),
+                    permissions: "rwm".into(),
                 });
             }
             "inside" => {

@@ -33,7 +33,7 @@ fn reports_anonymous_volumes(fleet: &mut Fleet, container: &str) {
     fleet.change(|_| vec![Change::Observe(task.id, Box::new(status))]);
 }
 
-fn move_to_last_node(fleet: &mut Fleet, volume: &str) -> Result<(), CommandError> {
+pub(super) fn move_to_last_node(fleet: &mut Fleet, volume: &str) -> Result<(), CommandError> {
     let to = Some(NodeId::new("n3"));
     for step in [CopyStep::Begin { to }, CopyStep::Finish] {
         fleet.command(Command::CopyVolume {

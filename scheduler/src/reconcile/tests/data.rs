@@ -63,7 +63,13 @@ fn deploy(
 }
 
 /// Returns a deployment with the responses that the nodes give now.
-fn surveyed(fleet: &Fleet, name: &str, directory: &str, services: &str, files: &str) -> Command {
+pub(super) fn surveyed(
+    fleet: &Fleet,
+    name: &str,
+    directory: &str,
+    services: &str,
+    files: &str,
+) -> Command {
     let mut stack = stack(name, &services.replace("anonymous", ""));
     stack.working_dir = directory.to_owned();
     if let Some(volume) = stack.volumes.get_mut("disk") {
@@ -711,8 +717,12 @@ fn the_refusals_name_a_way_to_free_a_node_of_anonymous_volumes_and_it_works() {
 #[test]
 fn a_bind_mount_keeps_its_node_through_down_and_scale() {
     let mut fleet = Fleet::new("n1\nn2\nn3");
-    up(&mut fleet, "app v1\ndb v1 writes /shop/data", "");
-    assert_eq!(fleet.shown(), "n1: app.1 | n2: db.1 | n3:");
+    up(
+        &mut fleet,
+        "db v1 writes /shop/data on node.hostname==n2",
+        "",
+    );
+    assert_eq!(fleet.shown(), "n1: | n2: db.1 | n3:");
     down(&mut fleet);
     // Files that have appeared on the deploying host do not replace the data.
     let files = "n1:/shop/data n2:/shop/data";
@@ -864,7 +874,7 @@ fn a_container_runs_only_where_its_host_files_are() {
     // These have no data in common.
     let apart = "n1: a.1 | n2: a.2 | n3: a.3";
     check(
-        "a v1 x3 writes /var/run/docker.sock writes /etc/localtime",
+        "a v1 x3 writes /lib/modules writes /etc/localtime",
         "",
         apart,
     );

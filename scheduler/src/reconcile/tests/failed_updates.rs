@@ -984,5 +984,6 @@ pub(super) fn unhealthy() -> Health {
         last_probe: None,
         is_paused: false,
         healthy_after: None,
+        was_healthy: true,
     }
 }

@@ -375,6 +375,7 @@ impl Fleet {
                 last_probe: None,
                 is_paused: false,
                 healthy_after: None,
+                was_healthy: true,
             };
             let status = TaskStatus {
                 started_at: Some(self.now),

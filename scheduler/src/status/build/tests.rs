@@ -179,6 +179,7 @@ fn task<'a>(
                     last_probe: None,
                     is_paused: false,
                     healthy_after: None,
+                    was_healthy: true,
                 }));
             }
             Some(_) => unreachable!("{word}"),

@@ -174,6 +174,9 @@ pub struct DeploymentSummary {
     /// One sentence for each service whose canaries were promoted, with the figures of their requests.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub promotions: Vec<String>,
+    /// By service: the longest time for which new connections waited during its update.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub waits: BTreeMap<String, std::time::Duration>,
 }
 
 /// A former container, and the node with its log.

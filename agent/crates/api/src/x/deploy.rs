@@ -9,6 +9,7 @@ use scheduler::control_plane::command::{Command, DeployOptions, ExpectedService,
 use scheduler::control_plane::host_binding::bind_ports;
 use scheduler::control_plane::{CommandError, base_of, check_limits};
 use scheduler::plan;
+use scheduler::reconcile::ties;
 use scheduler::state::State;
 use wharfie_api_types::x::stack::{Accepted, DeployRequest};
 use wharfie_model::cluster::Secret;
@@ -18,7 +19,7 @@ use wharfie_model::image::ImagePin;
 use wharfie_model::network::NetworkSpec;
 use wharfie_model::pending_deployment::PendingDeployment;
 use wharfie_model::scope::StackScope;
-use wharfie_model::service::ServiceSpec;
+use wharfie_model::service::{Service, ServiceSpec};
 use wharfie_model::stack::Stack;
 use wharfie_model::volume::{Volume, VolumeSpec};
 use wharfie_sys::clock::wall_time;
@@ -356,6 +357,7 @@ impl Prepared {
         // The preview takes as long as the deployment itself, so they run concurrently.
         let (before, stack_name) = (context.state(), name.clone());
         let preview = preview.within(scope.as_ref());
+        let earlier = before.clone();
         let previewed =
             tasks::spawn_blocking(move || plan::warnings_of(&before, &stack_name, preview));
         let request = PendingDeployment {
@@ -376,10 +378,11 @@ impl Prepared {
         warnings.extend(orphans_warning(&applied.orphans).filter(|_| keeps_orphans));
         let snapshots = applied.snapshots.iter().map(|volume| snapshot_note(volume));
         let stop_first = applied.stop_first.iter().map(stop_first_note);
+        let ties = tie_notes(&earlier, &context.state(), &name);
         Ok(Accepted {
             revision: applied.revision,
             warnings,
-            notes: snapshots.chain(stop_first).collect(),
+            notes: snapshots.chain(ties).chain(stop_first).collect(),
         })
     }
 }
@@ -491,6 +494,16 @@ fn snapshot_note(volume: &str) -> String {
     format!(
         "volume {volume} has a snapshot from before this update, for `wharfie rollback --with-data`"
     )
+}
+
+/// Says where the services with a tie to their host run, unless an earlier deployment has said the same.
+fn tie_notes(before: &State, after: &State, stack: &str) -> Vec<String> {
+    let note = |service: &Arc<Service>| {
+        let text = ties::explain(after, service)?;
+        let known = (before.service(&service.id)).and_then(|old| ties::explain(before, old));
+        (known.as_ref() != Some(&text)).then(|| format!("{}: {text}", service.spec.name))
+    };
+    after.stack_services(stack).filter_map(note).collect()
 }
 
 fn stop_first_note((service, reason): (&String, &String)) -> String {

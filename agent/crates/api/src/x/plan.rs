@@ -167,6 +167,7 @@ pub(super) fn deployments(
         outcome: row.outcome.clone(),
         restores: row.restores.clone(),
         promotions: row.promotions.clone(),
+        waits: row.waits.clone(),
     };
     let rows: Vec<_> = history::deployments(&state, name).map(summary).collect();
     Ok(Json(rows))

@@ -46,12 +46,13 @@ fn a_container_knows_its_own_names_before_the_zones_do() {
 #[test]
 fn a_containers_service_name_resolves_to_its_own_address_first() {
     let (address, own) = (IpAddr::from([10, 1, 1, 254]), IpAddr::from([10, 1, 1, 9]));
-    let answer = |is_single: bool| {
+    let answer = |replicas: &[u8]| {
         let mut networks = networks(&["front: web=10.1.1.254"]);
         networks[0].virtual_addresses = vec![wharfie_model::assignment::VirtualAddress {
             service: "web".to_owned(),
             address,
-            is_single,
+            is_single: replicas.is_empty(),
+            replicas: replicas.iter().map(|it| [10, 1, 1, *it].into()).collect(),
             backends: Vec::new(),
             direct_clients: Vec::new(),
         }];
@@ -62,8 +63,11 @@ fn a_containers_service_name_resolves_to_its_own_address_first() {
         let (query, zones) = (query("web.", RecordType::A), Zones::new(&networks));
         show(respond(&query, Transport::Udp, &zones, &view, 1))
     };
-    assert_eq!(answer(true), "No Error 2 10.1.1.9");
-    assert_eq!(answer(false), "No Error 2 10.1.1.9 2 10.1.1.254");
+    assert_eq!(answer(&[]), "No Error 2 10.1.1.9");
+    assert_eq!(
+        answer(&[8, 9, 10]),
+        "No Error 2 10.1.1.9 2 10.1.1.8 2 10.1.1.10"
+    );
 }
 
 /// Sends a query from a container on the network `front`.

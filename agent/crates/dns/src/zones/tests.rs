@@ -40,6 +40,7 @@ fn network(number: u8, line: &str) -> AssignedNetwork {
         masquerade: true,
         names: names.collect(),
         fallback_names: Default::default(),
+        queues: Vec::new(),
         virtual_addresses: Vec::new(),
     }
 }

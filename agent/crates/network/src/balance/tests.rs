@@ -30,11 +30,13 @@ fn network(services: Services<'_>) -> AssignedNetwork {
         masquerade: true,
         names: Default::default(),
         fallback_names: Default::default(),
+        queues: Vec::new(),
         virtual_addresses: services
             .iter()
             .map(|(address, backends)| VirtualAddress {
                 service: String::new(),
                 is_single: false,
+                replicas: Vec::new(),
                 direct_clients: Vec::new(),
                 address: address.parse().unwrap(),
                 backends: backends

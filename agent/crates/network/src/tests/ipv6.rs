@@ -203,6 +203,7 @@ fn an_ipv6_virtual_address_balances_between_its_backends() {
         let (_a, _b) = (a.serve("a", 80).await, b.serve("b", 80).await);
         let service = |backends: &[&str]| VirtualAddress {
             is_single: false,
+            replicas: Vec::new(),
             direct_clients: Vec::new(),
             service: "web".to_owned(),
             address: "fd00:99:1::c8".parse().unwrap(),

@@ -52,6 +52,7 @@ fn a_restart_refills_the_tables_with_the_same_rules() {
         net.virtual_addresses = vec![VirtualAddress {
             service: "web".to_owned(),
             is_single: false,
+            replicas: Vec::new(),
             direct_clients: Vec::new(),
             address: [10, 99, 1, 200].into(),
             backends,

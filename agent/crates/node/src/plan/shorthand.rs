@@ -41,6 +41,7 @@ pub fn task(id: &str, desired: DesiredState) -> AssignedTask {
         is_standalone: false,
         reports_cpu_for: None,
         must_listen: false,
+        waiting_clients: None,
         routed_ports: [].into(),
         replaces: None,
         former_ports: BTreeMap::new(),
@@ -69,6 +70,7 @@ pub fn network(name: &str) -> AssignedNetwork {
         masquerade: true,
         names: BTreeMap::new(),
         fallback_names: Default::default(),
+        queues: Vec::new(),
         virtual_addresses: Vec::new(),
     }
 }

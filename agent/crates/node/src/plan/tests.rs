@@ -206,6 +206,7 @@ fn draw_container(left: &str, state: &str) -> HostContainer {
     current.networks = (state == "unconnected").then(BTreeSet::new);
     // The container was removed from the balancers in assignment 5.
     current.draining = state.starts_with("drain").then(|| Draining {
+        listened_on: None,
         since: second(0),
         left_at: (0, 5),
         is_idle: false,

@@ -189,8 +189,18 @@ fn history_table(rows: &[DeploymentSummary], now: Timestamp) -> String {
         ]);
     }
     let notes = rows.iter().flat_map(|row| {
+        let waits = (row.waits.iter())
+            .map(|(service, time)| format!("{:.1} s for {service}", time.as_secs_f64()));
+        let waits = Vec::from_iter(waits).join(", ");
+        let waits = (!waits.is_empty()).then(|| {
+            format!(
+                "\nDuring deployment {}, new connections waited up to {waits}.\n",
+                row.number
+            )
+        });
         (row.promotions.iter().chain(&row.restores))
             .map(|note| format!("\nAfter deployment {}, {note}.\n", row.number))
+            .chain(waits)
     });
     std::iter::once(table.render()).chain(notes.rev()).collect()
 }

@@ -677,6 +677,7 @@ impl Args {
         }
         let code = deploy::finish(&deployment.client, &convergence, &status).await?;
         if !self.no_start && !self.is_scale() {
+            deploy::print_required_nodes(&status);
             urls::print(context, &deployment.stack, &deployment.scope);
         }
         Ok(code)

@@ -1,6 +1,7 @@
 //! Renders a plan as text: one line per service and resource, followed by one line per changed
 //! attribute.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use scheduler::plan::difference::Difference;
@@ -259,6 +260,7 @@ fn manner(how: &Replacement, containers: usize) -> String {
     text += match (how.order, how.interrupts) {
         (UpdateOrder::StartFirst, false) => ", without downtime",
         (UpdateOrder::StopFirst, false) => ", while the others keep serving",
+        (_, true) if how.clients_wait => ", while clients wait",
         (_, true) => ", with downtime",
     };
     text += &match how.sidecars.as_slice() {
@@ -274,16 +276,18 @@ fn manner(how: &Replacement, containers: usize) -> String {
 
 /// Returns a suffix such as ` on node1, node2`, if there are several nodes to choose from.
 fn nodes(service: &ServicePlan) -> String {
-    let mut nodes: Vec<&str> = service
-        .placements
-        .iter()
-        .filter_map(|placement| placement.node.as_deref())
+    let placed = || service.placements.iter().filter(|it| it.node.is_some());
+    let after: BTreeSet<&str> = placed().filter_map(|it| it.node.as_deref()).collect();
+    let before: BTreeSet<&str> = placed()
+        .filter_map(|it| it.former_node.as_deref().or(it.node.as_deref()))
         .collect();
-    nodes.sort_unstable();
-    nodes.dedup();
-    match nodes.as_slice() {
-        [] => String::new(),
-        nodes => format!(" on {}", nodes.join(", ")),
+    let list = |nodes: &BTreeSet<&str>| Vec::from_iter(nodes.iter().copied()).join(", ");
+    if after.is_empty() {
+        String::new()
+    } else if before == after {
+        format!(" on {}", list(&after))
+    } else {
+        format!(" on {} → {}", list(&before), list(&after))
     }
 }
 
@@ -360,9 +364,9 @@ mod tests {
                 {"name": "db", "action": "replace", "containers_before": 1, "containers_after": 1,
                  "containers_replaced": 1,
                  "differences": [{"attribute": "image", "before": "postgres:16", "after": "postgres:17"}],
-                 "replacement": {"order": "stop_first", "parallelism": 1, "interrupts": true,
+                 "replacement": {"order": "stop_first", "parallelism": 1, "interrupts": true, "clients_wait": true,
                                  "reason": "it writes to the volume `shop_data`"},
-                 "placements": [{"container": "shop-db-1", "node": "n1"}]},
+                 "placements": [{"container": "shop-db-1", "node": "n1", "former_node": "n2"}]},
                 {"name": "jobs", "action": "create", "containers_before": 0, "containers_after": 1,
                  "placements": [{"container": "shop-jobs-1", "node": null, "reason": "0/1 nodes available: 1 with insufficient memory"}]},
                 {"name": "nightly", "action": "create", "containers_before": 0, "containers_after": 0,
@@ -377,7 +381,7 @@ mod tests {
         }))
         .unwrap();
         insta::assert_snapshot!(render(&plan, &[]), @r"
-        ~ db       replace 1 container on n1, with downtime: the old container stops first, because it writes to the volume `shop_data`
+        ~ db       replace 1 container on n2 → n1, while clients wait: the old container stops first, because it writes to the volume `shop_data`
               image: postgres:16 → postgres:17
         + jobs     create 1 container
               shop-jobs-1: 0/1 nodes available: 1 with insufficient memory
@@ -460,6 +464,7 @@ mod tests {
             order: UpdateOrder::StartFirst,
             parallelism: 1,
             interrupts: true,
+            clients_wait: false,
             canaries: None,
             reason: None,
             sidecars: vec!["app".to_owned()],

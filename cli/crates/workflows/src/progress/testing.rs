@@ -105,6 +105,7 @@ fn container(service: &str, shorthand: &str) -> ContainerStatus {
             last_probe: Some("connection refused".to_owned()),
             is_paused: false,
             healthy_after: None,
+            was_healthy: true,
         }),
         current: true,
         one_off: false,

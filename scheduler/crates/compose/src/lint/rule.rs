@@ -62,6 +62,7 @@ rules! {
 
     AnonymousDatabaseVolume "anonymous-database-volume" Check
     ConcurrentDatabase "concurrent-database" Check
+    DockerDirectory "docker-directory" Check
     EngineSocket "engine-socket" Check
     HealthNotAwaited "health-not-awaited" Check
     LocalhostAddress "localhost-address" Check
@@ -136,6 +137,7 @@ impl Lints {
     pub(crate) fn for_up() -> Self {
         let mut lints = Self::default();
         let rules = [
+            Rule::DockerDirectory,
             Rule::LocalhostAddress,
             Rule::MissingFile,
             Rule::MissingHealthcheck,

@@ -7,9 +7,10 @@ use wharfie_model::notation::restart;
 use wharfie_model::schedule::Schedule;
 use wharfie_model::service::{
     Dependency, DependencyCondition, EndpointMode, FailureAction, Placement, RestartCondition,
-    RestartPolicy, ServiceMode, UpdateConfig, UpdateOrder,
+    RestartPolicy, ServiceMode, UnhealthyPolicy, UpdateConfig, UpdateOrder,
 };
 use wharfie_syntax::suggest::nearest;
+use wharfie_syntax::value::parse_bool;
 
 use super::{Resolver, at, autoscale, count, duration, flag};
 use crate::document::Node;
@@ -104,6 +105,16 @@ impl Resolver<'_> {
         if is_job && (is_default || policy.condition != RestartCondition::Never) {
             policy.condition = RestartCondition::OnFailure;
         }
+        if let Some(node) = at(service, "x-wharfie.restart_unhealthy") {
+            match node.as_str().and_then(parse_bool) {
+                Some(true) => {}
+                Some(false) => policy.on_unhealthy = UnhealthyPolicy::Keep,
+                None => {
+                    let title = "`restart_unhealthy` must be `true` or `false`";
+                    self.problems.error(node.span, title);
+                }
+            }
+        }
         policy
     }
 
@@ -118,6 +129,7 @@ impl Resolver<'_> {
             };
             return RestartPolicy {
                 condition,
+                on_unhealthy: UnhealthyPolicy::Restart,
                 delay: duration(policy, "delay").unwrap_or(default.delay),
                 max_attempts: count(policy, "max_attempts").unwrap_or(0),
                 window: duration(policy, "window").unwrap_or(Duration::ZERO),

@@ -29,6 +29,7 @@ impl Resolver<'_> {
             start_timeout: self.policy_duration(settings, "start_timeout"),
             progress_deadline: self.policy_duration(settings, "progress_deadline"),
             drain_timeout: self.policy_duration(settings, "drain_timeout"),
+            queue_timeout: self.policy_duration(settings, "queue_timeout"),
             max_unavailable: self.max_unavailable(service, settings),
             autoscale: self.autoscale(service),
             follow: self.follow(settings),

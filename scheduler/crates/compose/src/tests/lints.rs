@@ -73,6 +73,29 @@ fn root_access_to_the_host() {
 }
 
 #[test]
+fn mounts_of_dockers_own_directories() {
+    let service = |mounts: &str| {
+        let allow = "x-wharfie: {allow: [engine-socket, missing-file]}";
+        format!("services:\n  a:\n    volumes: [{mounts}]\n    image: x:1\n    {allow}\n")
+    };
+    for (path, lack) in [
+        ("/var/lib/docker/containers", "logs of wharfie's containers"),
+        ("/var/lib/docker", "files of wharfie's containers"),
+        ("/var/run", "docker.sock for wharfie"),
+    ] {
+        let title = format!("service `a` mounts {path}, which has no {lack}");
+        let expected = format!("compose.yaml:3:15 [docker-directory] {title}\n");
+        check(&service(&format!("'{path}:/d:ro'")), &expected);
+    }
+    check(
+        &service("'/run:/run:ro', '/run/docker.sock:/run/docker.sock'"),
+        "compose.yaml:3:15 [docker-directory] service `a` mounts /run, which has no docker.sock for wharfie\n",
+    );
+    check(&service("'/run:/host/run', '/run/docker.sock:/s'"), "");
+    check(&service("'/var/lib/docker-data:/d', '/run/dbus:/b'"), "");
+}
+
+#[test]
 fn secrets_as_plain_text() {
     check(
         "services:\n  a:\n    image: x:1\n    environment:\n      DB_PASSWORD: hunter2\n      URL: postgres://u:pw@h/x\n",

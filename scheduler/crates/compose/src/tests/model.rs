@@ -687,3 +687,22 @@ fn prefer_local_is_a_boolean_for_ports_on_every_node() {
     assert!(titles(&load("maybe").unwrap_err().errors).contains("must be `true` or `false`"));
     assert!(titles(&load("true").unwrap().warnings).contains("`prefer_local` has no effect"));
 }
+
+#[test]
+fn only_swarms_restart_policy_applies_to_a_container_that_was_never_healthy() {
+    use wharfie_model::service::UnhealthyPolicy::{Keep, Restart, RestartIfOnceHealthy};
+    let swarm = "deploy: {restart_policy: {condition: any}}";
+    let off = "x-wharfie: {restart_unhealthy: false}";
+    for (attributes, expected) in [
+        ("restart: always".to_owned(), RestartIfOnceHealthy),
+        (swarm.to_owned(), Restart),
+        (format!("restart: always, {off}"), Keep),
+        (format!("{swarm}, {off}"), Keep),
+    ] {
+        assert_eq!(
+            service(&attributes).restart.on_unhealthy,
+            expected,
+            "{attributes}"
+        );
+    }
+}

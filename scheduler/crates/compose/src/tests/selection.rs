@@ -238,3 +238,18 @@ fn an_unset_variable_is_reported_for_all_services_that_inherit_it() {
         assert!(errors.contains("`GONE` is not set"), "{db}: {errors}");
     }
 }
+
+#[test]
+fn the_written_paths_are_those_of_all_services() {
+    let text = "services:
+  web: {image: x, volumes: ['/certs:/certs:ro', '/etc/localtime:/etc/localtime']}
+  db: {image: x, volumes: ['/db:/db']}
+  certbot: {image: x, profiles: [tools], volumes: ['/certs:/certs']}
+  agent: {image: x, deploy: {mode: global}, volumes: ['/spool:/spool']}
+";
+    let project = load(text, &["web"], Dependencies::Include).unwrap();
+    assert_eq!(
+        Vec::from_iter(project.stack.written_paths),
+        ["/certs", "/db"]
+    );
+}

@@ -289,6 +289,11 @@ impl Service {
         self.spec.policy.drain_timeout.unwrap_or(DRAIN_TIMEOUT)
     }
 
+    /// Returns how long new connections wait during an [interruption](crate::interruption).
+    pub fn queue_timeout(&self) -> Duration {
+        (self.spec.policy.queue_timeout).unwrap_or(crate::interruption::QUEUE_TIMEOUT)
+    }
+
     /// Returns whether the file leaves it to wharfie how long a new container is monitored.
     pub fn has_default_monitor(&self) -> bool {
         self.has_automatic_update() && self.spec.policy.min_healthy.is_none()

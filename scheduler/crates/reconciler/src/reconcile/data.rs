@@ -47,7 +47,7 @@ use wharfie_model::service::{Service, ServiceSpec};
 use wharfie_model::task::{DesiredState, Task};
 use wharfie_model::volume::is_generated_name;
 
-use super::{own_volumes, place, slot};
+use super::{home, own_volumes, place, slot, ties};
 use crate::reconcile::joined::{joined_containers, joined_from};
 use crate::reconcile::placeholders::filled_for_slot;
 use crate::state::specs::spec_of;
@@ -130,7 +130,7 @@ pub fn joined_by_one_off<'a>(
 }
 
 /// Returns the node for a one-off container: the caller's own, unless the containers that it joins,
-/// or the service's data or constraints, require another.
+/// or the service's data, tie or constraints, require another. New data goes to the home node, as it would for the service.
 pub fn one_off_node(state: &State, stack: &str, spec: &ServiceSpec, own: &NodeId) -> NodeId {
     let joined = joined_by_one_off(state, stack, spec);
     if let Some(node) = joined.iter().find_map(|other| other.node.clone()) {
@@ -152,7 +152,22 @@ pub fn one_off_node(state: &State, stack: &str, spec: &ServiceSpec, own: &NodeId
             .find(|node| place::suits(spec, node))
             .map(|node| node.id.clone())
     };
-    (with_data.or_else(within_constraints)).unwrap_or_else(|| own.clone())
+    let tied = || {
+        let service = state.service_named(stack, &spec.name);
+        service.and_then(|service| ties::of(state, service, &service.spec, None)?.node)
+    };
+    let at_home = || {
+        let needs_home = spec.container.host_tie().is_some()
+            || spec.container.named_volumes().next().is_some()
+                && home::creates_data(state, stack, spec);
+        let node = state
+            .nodes
+            .get(home::of(state, stack).filter(|_| needs_home)?)?;
+        place::suits(spec, node).then(|| node.id.clone())
+    };
+    (with_data.or_else(tied).or_else(at_home))
+        .or_else(within_constraints)
+        .unwrap_or_else(|| own.clone())
 }
 
 fn each_requirement(
@@ -192,11 +207,14 @@ pub fn held_by(state: &State, task: &Task) -> BTreeSet<Data> {
     tasks.flat_map(|task| held_directly(state, task)).collect()
 }
 
-/// Returns the container's node if it is drained and the container has data there. A replica then
+/// Returns the container's node if it is drained, and the container has data there or is tied to it. A replica then
 /// waits for the drain to end.
 pub fn drained_node<'a>(state: &'a State, task: &Task) -> Option<&'a Node> {
     let node = state.nodes.get(task.node.as_ref()?)?;
-    (node.availability == Availability::Drain && !held_by(state, task).is_empty()).then_some(node)
+    let is_tied =
+        || (state.service_of(task)).is_some_and(|it| ties::holding(state, it, task).is_some());
+    let stays = || !held_by(state, task).is_empty() || is_tied();
+    (node.availability == Availability::Drain && stays()).then_some(node)
 }
 
 /// Returns whether a container that shares a namespace with this one has data, and so could not

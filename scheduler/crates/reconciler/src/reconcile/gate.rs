@@ -11,6 +11,7 @@
 //! share a volume with it (`creation`).
 
 mod creation;
+pub mod members;
 mod rerun;
 pub mod wave;
 

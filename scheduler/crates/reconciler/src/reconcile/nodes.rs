@@ -6,7 +6,7 @@
 //! | down | replaced on other nodes, even if they were stopping for a successor; the node removes the old containers when it returns |
 //! | down, exclusive container | unchanged until the node is fenced: see [`fencing`] |
 //! | down, service being removed | removed from the state; the node removes them when it returns |
-//! | down, bound to the node | unchanged: only that node has their data |
+//! | down, bound to the node | unchanged: only that node has their data, or they are [tied](ties) to it |
 //! | down, no other node is eligible | unchanged until one is |
 //! | drained, bound to the node | stopped as the [`disruption`] budget allows, and restarted when the node is active again |
 //!
@@ -23,7 +23,7 @@ use wharfie_model::slot::Hold;
 use wharfie_model::task::{DesiredState, Task, TaskState};
 
 use super::allocate::lease;
-use super::{data, disruption, fencing, place, restart, slot};
+use super::{data, disruption, fencing, place, restart, slot, ties};
 use crate::state::{Draft, State};
 
 pub(super) fn pass(draft: &mut Draft<'_>) {
@@ -155,9 +155,14 @@ fn waits_for_node(state: &State, task: &Task) -> bool {
         && is_bound(state, service, task)
 }
 
-/// Returns whether only this node can run the container, because it has the data or the container
-/// belongs to it.
+/// Returns whether only this node can run the container.
 pub(super) fn is_bound(state: &State, service: &Service, task: &Task) -> bool {
+    has_local_state(state, service, task) || ties::holding(state, service, task).is_some()
+}
+
+/// Returns whether the node has the container's data, or the container belongs to the node. Unlike a tie, a new
+/// definition cannot change that.
+pub(super) fn has_local_state(state: &State, service: &Service, task: &Task) -> bool {
     service.is_standalone()
         || service.is_on_each_node()
         || !data::held_by(state, task).is_empty()

@@ -21,11 +21,7 @@ use crate::state::specs::spec_of;
 use crate::state::{Change, Draft, State};
 
 /// Returns the definition with the names of the task's own volumes filled in.
-pub(crate) fn with_names<'a>(
-    state: &State,
-    spec: &'a ServiceSpec,
-    task: &Task,
-) -> Cow<'a, ServiceSpec> {
+pub fn with_names<'a>(state: &State, spec: &'a ServiceSpec, task: &Task) -> Cow<'a, ServiceSpec> {
     if spec.volume_templates.is_empty() {
         return Cow::Borrowed(spec);
     }

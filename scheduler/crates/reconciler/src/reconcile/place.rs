@@ -6,7 +6,8 @@
 //! files are, and a container that shares a namespace or volumes with another follows it (see
 //! [`affinity`]). Containers of one service are placed together. Unhealthy nodes come last (see
 //! [`avoid`]). New data, and a container that others join, go where those can follow (see [`sharers`]).
-//! An update leaves a container where clients know its ports (see [`host_ports`]).
+//! An update leaves a container where clients know its ports (see [`host_ports`]). A service that is tied to its host runs
+//! on one node (see [`ties`]), and new data prefers the stack's [`home`] node.
 
 mod affinity;
 mod avoid;
@@ -27,6 +28,7 @@ use std::sync::Arc;
 
 use wharfie_model::copies::CopyKind;
 use wharfie_model::data::Data;
+use wharfie_model::dependency::shared_with;
 use wharfie_model::id::{NodeId, ServiceId};
 use wharfie_model::node::{Availability, Node, NodeStatus};
 use wharfie_model::service::{Service, ServiceMode, ServiceSpec};
@@ -44,7 +46,7 @@ pub(super) use self::suitability::{GlobalPlacement, waits_for_drained_node};
 pub use self::unschedulable::{IneligibleReason, Unschedulable};
 use super::colocation::Ties;
 use super::data::{self, Requirement};
-use super::{fencing, nodes, own_volumes, restart, slot, volume_copies};
+use super::{fencing, home, nodes, own_volumes, restart, slot, ties, volume_copies};
 use crate::state::resource_usage::{Claim, holds_resources};
 use crate::state::specs::spec_of;
 use crate::state::{Draft, State};
@@ -106,10 +108,38 @@ fn assign(draft: &mut Draft<'_>, spec: &ServiceSpec, task: &Task, node: NodeId) 
     let status = TaskStatus::new(TaskState::Assigned, draft.now, "waiting for the node");
     task.status = task.status.followed_by(status);
     task.resources = generic_resources::of(draft.state(), &spec.container, &task, &node);
+    if let Some(service) = draft.state().service_of(&task).cloned()
+        && let Some(stack) = &service.stack
+        && home::of(draft.state(), stack).is_none()
+        && !spec.has_own_placement()
+        && (prefers_home(draft.state(), stack, spec)
+            || ties::of(draft.state(), &service, spec, Some(&task)).is_some())
+    {
+        home::settle(draft, stack, &node);
+    }
     task.node = Some(node);
     data::bind(draft, spec, &task);
     task.autonomy = fencing::autonomy(draft.state(), &task);
     slot::amend(draft, task);
+}
+
+/// Returns whether a container goes to the home node if it can, although it could run elsewhere.
+fn prefers_home(state: &State, stack: &str, spec: &ServiceSpec) -> bool {
+    let is_single = spec.mode == ServiceMode::Replicated { replicas: 1 };
+    // A sidecar has no choice: its data goes where its owner is.
+    let is_sidecar_with_data = |other: &Arc<Service>| {
+        other.spec.container.shares_with_others()
+            && (shared_with(&other.spec).into_iter()).any(|(_, owner)| owner == spec.name)
+            && home::creates_data(state, stack, &other.spec)
+    };
+    home::creates_data(state, stack, spec)
+        || is_single
+            && (spec.needs_manager() || state.stack_services(stack).any(is_sidecar_with_data))
+}
+
+fn node_name(state: &State, node: &NodeId) -> String {
+    let row = state.nodes.get(node);
+    row.map_or_else(|| node.to_string(), |row| row.name().to_owned())
 }
 
 /// The state of one pass: the nodes, with the containers placed so far.
@@ -168,6 +198,19 @@ impl Placer {
         if let Some(container) = affinity::awaited(state, service, spec, task) {
             return Err(Unschedulable::ContainerAwaited { container });
         }
+        if let Some(tie) = ties::of_task(state, service, task)
+            && let Some(node) = &tie.node
+        {
+            let placed = self.place_with(state, spec, data, task, node);
+            return placed.map_err(|error| match error {
+                Unschedulable::RefusedByOwnNode(reason) => Unschedulable::RefusedByHost {
+                    node: node_name(state, node),
+                    tie: tie.to_string(),
+                    reason,
+                },
+                error => error,
+            });
+        }
         if let Some(node) = host_ports::former_node(state, spec, task)
             && affinity::home(state, service, spec, task)?.is_none()
             && AvoidedNodes::unhealthy(state).get(node).is_none()
@@ -180,19 +223,44 @@ impl Placer {
             let ties = self.ties.get_or_insert_with(|| Ties::of(state));
             preferences.extend(sharers::group_preference(state, ties, task));
         }
-        if !preferences.is_empty() {
-            let preferred = [data.as_slice(), &preferences].concat();
-            // A container that is only created would accept a preferred node on which it cannot
-            // start, and tie its data to that node.
+        let preferred = [data.as_slice(), &preferences].concat();
+        // A container that is only created would accept a preferred node on which it cannot
+        // start, and tie its data to that node.
+        let candidate = || {
             let mut candidate = task.clone();
             if predecessor(state, task).is_none() {
                 candidate.desired = DesiredState::Running;
             }
-            if let Ok(node) = self.select(state, group, service, spec, &preferred, &candidate) {
-                return Ok(node);
-            }
+            candidate
+        };
+        if let Some(node) = self.preferred_home(state, service, spec, task)
+            && affinity::home(state, service, spec, task)?.is_none()
+            && let Ok(node) = self.place_with(state, spec, &preferred, &candidate(), node)
+        {
+            return Ok(node);
+        }
+        if !preferences.is_empty()
+            && let Ok(node) = self.select(state, group, service, spec, &preferred, &candidate())
+        {
+            return Ok(node);
         }
         self.select(state, group, service, spec, data, task)
+    }
+
+    /// Returns the home node if the container prefers it, and has no reason to avoid it.
+    fn preferred_home<'a>(
+        &self,
+        state: &'a State,
+        service: &Service,
+        spec: &ServiceSpec,
+        task: &Task,
+    ) -> Option<&'a NodeId> {
+        let stack = service.stack.as_deref().filter(|_| state.nodes.len() > 1)?;
+        let node = home::of(state, stack).filter(|_| prefers_home(state, stack, spec))?;
+        let avoided =
+            AvoidedNodes::unhealthy(state).with_failures(state, service, task.version, self.now);
+        (avoided.get(node).is_none() && !is_at_maximum(state, spec, task, node, &[]))
+            .then_some(node)
     }
 
     /// Chooses a node for a new container, among those that have this data.
@@ -518,6 +586,7 @@ pub fn evaluate_nodes(
         .map(|task| affinity::home(state, service, &service.spec, task))
         .transpose()?
         .flatten();
+    let tied_to = ties::of(state, service, &service.spec, None).and_then(|tie| tie.node);
     let answer = |(number, capacity): (usize, &NodeCapacity)| {
         let ineligible_reason = filter.ineligible_reason(&capacity.node);
         let apart = || {
@@ -525,10 +594,16 @@ pub fn evaluate_nodes(
             let container = home.container.clone();
             Some(IneligibleReason::ApartFromContainer { container })
         };
+        let tied = || {
+            let node = tied_to.as_ref().filter(|node| **node != capacity.node.id)?;
+            let node = node_name(state, node);
+            Some(IneligibleReason::TiedElsewhere { node })
+        };
         (
             capacity.node.id.clone(),
             ineligible_reason
                 .or_else(apart)
+                .or_else(tied)
                 .or_else(|| demand.full(capacity, number)),
         )
     };
@@ -554,6 +629,7 @@ pub(super) fn maybe_displaced(state: &State) -> BTreeSet<&ServiceId> {
         .constrained_services()
         .chain(data::host_paths::readers(state))
         .map(|service| &service.id)
+        .chain(ties::joined_services(state).map(|service| &service.id))
         .chain(on_unavailable)
         .collect()
 }
@@ -561,7 +637,7 @@ pub(super) fn maybe_displaced(state: &State) -> BTreeSet<&ServiceId> {
 impl<'a> Displaced<'a> {
     pub(super) fn of(state: &'a State, service: &'a Service) -> Self {
         let mut filters = BTreeMap::new();
-        if !service.spec.placement.constraints.is_empty() {
+        if service.spec.constraints().next().is_some() {
             let versions = service
                 .versions
                 .iter()
@@ -594,6 +670,11 @@ impl<'a> Displaced<'a> {
             data::host_paths::written_elsewhere(self.state, self.service, task)
         {
             IneligibleReason::MissingData { data }
+        } else if let Some(tie) = ties::of_task(self.state, self.service, task)
+            && let Some(wanted) = tie.node.filter(|wanted| *wanted != node.id)
+        {
+            let node = node_name(self.state, &wanted);
+            IneligibleReason::TiedElsewhere { node }
         } else {
             let own = self.filters.get(&task.version);
             let filter = own.or_else(|| self.filters.get(&self.service.version))?;
@@ -634,7 +715,7 @@ pub fn must_move(state: &State, service: &Service, spec: &ServiceSpec, task: &Ta
     let Some(node) = task.node.as_ref().and_then(|id| state.nodes.get(id)) else {
         return false;
     };
-    violates_constraints(spec, node) && !nodes::is_bound(state, service, task)
+    violates_constraints(spec, node) && !nodes::has_local_state(state, service, task)
 }
 
 /// Returns the reason why a node cannot take over all of these containers, if their data comes along.
@@ -700,12 +781,11 @@ pub(super) fn has_better_node(
     })
 }
 
-/// Places a single task.
+/// Places a single task, for tests.
 ///
 /// # Errors
 ///
 /// Returns [`Unschedulable`] with what each node lacks.
-/// Places a single task, for tests.
 #[cfg(feature = "testing")]
 pub fn place(state: &State, service: &Service, task: &Task) -> Result<NodeId, Unschedulable> {
     Placer::default().place(state, &mut Group::default(), &service.spec, task)

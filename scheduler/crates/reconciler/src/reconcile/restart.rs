@@ -3,8 +3,8 @@
 //! The backoff doubles with each consecutive restart, from the policy's delay up to a minute. A run
 //! that lasts ten seconds, or the policy's `window`, resets it. (Docker: `restartmanager`.)
 //!
-//! An unhealthy service container counts as failed: if the policy restarts failed containers, it is
-//! stopped first. Standalone containers are left alone, as in Docker.
+//! An unhealthy service container counts as failed if its [`UnhealthyPolicy`] says so. If failed containers are
+//! restarted, it is stopped first. Standalone containers are left alone, as in Docker.
 //!
 //! The policy does not apply to a container that no node could create, since its image may be
 //! unreachable only while a node is down. Such a container is retried with backoff and without a
@@ -18,7 +18,7 @@ use std::sync::Arc;
 use wharfie_model::node::NodeStatus;
 use wharfie_model::reason::ReasonCode;
 use wharfie_model::restart::decide;
-use wharfie_model::service::{RestartCondition, Service};
+use wharfie_model::service::{RestartCondition, Service, UnhealthyPolicy};
 use wharfie_model::task::{
     DesiredState, Fault, Health, HealthStatus, StopRequest, Task, TaskState, TaskStatus, WaitsFor,
 };
@@ -208,7 +208,13 @@ fn unhealthy_to_restart(state: &State, task: &Task, now: Timestamp) -> Option<St
         return None;
     }
     let service = state.service_of(task)?;
-    if service.is_standalone()
+    let has_failed = match service.spec.restart.on_unhealthy {
+        UnhealthyPolicy::Keep => false,
+        UnhealthyPolicy::RestartIfOnceHealthy => health.was_healthy,
+        UnhealthyPolicy::Restart => true,
+    };
+    if !has_failed
+        || service.is_standalone()
         || !slot::may_run_again(state, task)
         || !is_wanted(state, service, task)
     {

@@ -38,6 +38,7 @@ pub fn new_service(draft: &mut Draft<'_>, stack: &str, spec: &ServiceSpec, start
         rebalance: None,
         job: None,
         scaling_steps: Vec::new(),
+        interruption: None,
         created_at: draft.now,
         updated_at: draft.now,
         revision: 0,

@@ -85,6 +85,8 @@ pub enum Change {
     SetDeployment(Arc<Deployment>),
     /// By [`Deployment::key`].
     SetDeploymentOutcome(String, DeploymentOutcome),
+    /// Sets an entry of [`Deployment::waits`], by [`Deployment::key`] and service.
+    SetDeploymentWait(String, String, std::time::Duration),
     /// By [`Deployment::key`].
     RemoveDeployment(String),
     SetAlerts(Arc<AlertRecords>),

@@ -4,7 +4,8 @@
 //! |---|---|
 //! | services | the tasks of a service, and the latest task in each slot |
 //! | unsettled | services that a decision must examine |
-//! | constrained | services with placement constraints |
+//! | constrained | services with placement constraints, or with a tie to their host |
+//! | interrupted | services for which new connections wait |
 //! | unfinished | services with an update in progress |
 //! | nodes | the tasks of a node, and the resources that they use |
 //! | unavailable | nodes that are down, drained or shutting down, or removed although they have tasks |
@@ -39,6 +40,7 @@ pub(super) struct Index {
     services: SharedMap<ServiceId, ServiceEntry>,
     unsettled: SharedMap<ServiceId, ()>,
     constrained: SharedMap<ServiceId, ()>,
+    interrupted: SharedMap<ServiceId, ()>,
     unfinished: SharedMap<ServiceId, ()>,
     nodes: SharedMap<NodeId, NodeEntry>,
     unavailable: SharedMap<NodeId, ()>,
@@ -87,6 +89,7 @@ impl Index {
             services: watcher.table(&before.services, &self.services),
             unsettled: watcher.table(&before.unsettled, &self.unsettled),
             constrained: watcher.table(&before.constrained, &self.constrained),
+            interrupted: watcher.table(&before.interrupted, &self.interrupted),
             unfinished: watcher.table(&before.unfinished, &self.unfinished),
             nodes: watcher.table(&before.nodes, &self.nodes),
             unavailable: watcher.table(&before.unavailable, &self.unavailable),
@@ -134,6 +137,10 @@ impl Index {
         self.unsettled.contains_key(id)
     }
 
+    pub(super) fn interrupted(&self) -> impl Iterator<Item = &ServiceId> {
+        self.interrupted.keys()
+    }
+
     pub(super) fn constrained(&self) -> impl Iterator<Item = &ServiceId> {
         self.constrained.keys()
     }
@@ -165,8 +172,10 @@ impl Index {
                 .get_or_default(stack)
                 .insert(name, row.id.clone());
         }
-        let constrained = !row.spec.placement.constraints.is_empty();
+        let constrained = row.spec.constraints().next().is_some()
+            || !row.spec.has_own_placement() && row.spec.container.host_tie().is_some();
         set_membership(&mut self.constrained, &row.id, constrained);
+        set_membership(&mut self.interrupted, &row.id, row.interruption.is_some());
         set_membership(&mut self.unfinished, &row.id, !row.rollout.is_finished());
         let known = self.services.get_or_default(&row.id);
         let before = known.row.replace(row.clone());
@@ -197,6 +206,7 @@ impl Index {
         self.update_claims(&row.id, Some(row), None);
         regroup(&mut self.network_sidecars, as_sidecar(row), None);
         set_membership(&mut self.constrained, &row.id, false);
+        set_membership(&mut self.interrupted, &row.id, false);
         set_membership(&mut self.unfinished, &row.id, false);
         set_membership(&mut self.unsettled, &row.id, false);
         if let Some(known) = self.services.get_mut(&row.id) {

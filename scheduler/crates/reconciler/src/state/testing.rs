@@ -104,6 +104,7 @@ pub fn service(name: &str) -> Service {
         rebalance: None,
         job: None,
         scaling_steps: Vec::new(),
+        interruption: None,
         created_at: Timestamp::EPOCH,
         updated_at: Timestamp::EPOCH,
         revision: 0,
@@ -191,6 +192,7 @@ fn task(name: &str, number: usize, words: &str) -> Task {
                     last_probe: None,
                     is_paused: false,
                     healthy_after: None,
+                    was_healthy: true,
                 }));
             }
             Some(_) => unreachable!("{word}"),

@@ -93,6 +93,7 @@ fn service(number: u8, version: u64, replicas: u32, memory: u64) -> Arc<Service>
         rebalance: None,
         job: None,
         scaling_steps: Vec::new(),
+        interruption: None,
         created_at: Timestamp::EPOCH,
         updated_at: Timestamp::EPOCH,
         revision: 0,

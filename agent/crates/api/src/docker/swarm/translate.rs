@@ -603,6 +603,7 @@ fn restart(wanted: Option<&TaskRestart>, mode: ServiceMode) -> Result<RestartPol
         delay: wanted.delay.map_or(RESTART_DELAY, Duration::from_nanos),
         max_attempts: number("TaskTemplate.RestartPolicy.MaxAttempts", max_attempts)?,
         window: Duration::from_nanos(wanted.window.unwrap_or_default()),
+        on_unhealthy: wharfie_model::service::UnhealthyPolicy::Restart,
     })
 }
 

@@ -141,5 +141,6 @@ function how(replacement, containers) {
   const some = replacement.parallelism < containers ? `, ${replacement.parallelism} at a time` : "";
   if (replacement.sidecars) return `${some}, with downtime during the restart of ${replacement.sidecars.join(", ")}`;
   if (replacement.order === "start_first") return `${some}, without downtime`;
+  if (replacement.clients_wait) return `${some}, while clients wait`;
   return `${some}, ${replacement.interrupts ? "with downtime" : "while the others keep serving"}`;
 }

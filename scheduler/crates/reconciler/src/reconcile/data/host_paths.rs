@@ -16,6 +16,7 @@ use wharfie_model::container::{BindCopy, ContainerSpec, MountSource};
 use wharfie_model::content_template::is_template;
 use wharfie_model::copies::{Copies, CopyKind, Location};
 use wharfie_model::data::{Data, DataRecord};
+use wharfie_model::host_tie::PathKind;
 use wharfie_model::id::NodeId;
 use wharfie_model::service::{Service, ServiceMode, ServiceSpec};
 use wharfie_model::task::{DesiredState, Task};
@@ -27,27 +28,6 @@ use crate::reconcile::slot;
 use crate::state::specs::spec_of;
 use crate::state::{Draft, State, is_on_node};
 
-/// System directory trees. Every host has its own, and they describe the host rather than hold
-/// application data.
-const SYSTEM_TREES: [&str; 15] = [
-    "/dev",
-    "/etc/group",
-    "/etc/hostname",
-    "/etc/hosts",
-    "/etc/localtime",
-    "/etc/machine-id",
-    "/etc/passwd",
-    "/etc/resolv.conf",
-    "/etc/ssl/certs",
-    "/etc/timezone",
-    "/lib/modules",
-    "/proc",
-    "/sys",
-    "/usr/share/zoneinfo",
-    "/var/run",
-];
-/// Directories that are system paths themselves, but whose contents are not.
-const SYSTEM_DIRECTORIES: [&str; 4] = ["/", "/etc", "/tmp", "/var/log"];
 /// Templates whose value is not known before a container is placed, or changes with each container.
 const UNSTABLE_TEMPLATES: [&str; 3] = [".Node.", ".Task.ID", ".Task.Name"];
 
@@ -70,10 +50,12 @@ pub fn bind_mounts(container: &ContainerSpec) -> impl Iterator<Item = BindMount>
             return None;
         };
         let copy = container.bind_copies.get(path);
-        (!is_system_path(Path::new(path)) && !container.is_shared_bind(mount)).then(|| BindMount {
-            path: path.clone(),
-            is_writable: !mount.read_only,
-            has_copy: matches!(copy, Some(BindCopy::Content { .. })),
+        (PathKind::of(path) == PathKind::Data && !container.is_shared_bind(mount)).then(|| {
+            BindMount {
+                path: path.clone(),
+                is_writable: !mount.read_only,
+                has_copy: matches!(copy, Some(BindCopy::Content { .. })),
+            }
         })
     })
 }
@@ -112,6 +94,11 @@ fn replicas(spec: &ServiceSpec) -> u32 {
 /// Returns the node on which a stack keeps what it writes to a path.
 pub fn home<'a>(state: &'a State, stack: &str, path: &str) -> Option<&'a NodeId> {
     copies(state, stack, path)?.primary()
+}
+
+/// Returns whether a service of the project can write to a path, to a directory around it, or to a part of it.
+pub(crate) fn is_stateful(state: &State, stack: &str, path: &str) -> bool {
+    StackMounts::of(state, stack).is_stateful(path)
 }
 
 /// Returns the stack's record of a path.
@@ -396,12 +383,15 @@ fn written_below<'a>(
 }
 
 /// The paths that a stack's non-global services mount, and whether any of the services can write
-/// there.
+/// there. A writer counts before it is deployed, because `run` or a profile may start it at any time.
 pub(super) struct StackMounts(BTreeMap<String, bool>);
 
 impl StackMounts {
     pub(super) fn of(state: &State, stack: &str) -> Self {
-        let mut paths: BTreeMap<String, bool> = BTreeMap::new();
+        let written = state.stacks.get(stack).map(|stack| &stack.written_paths);
+        let mut paths: BTreeMap<String, bool> = (written.into_iter().flatten())
+            .map(|path| (path.clone(), true))
+            .collect();
         let services = state.stack_services(stack);
         for service in services.filter(|service| !service.is_on_each_node()) {
             for mount in bind_mounts(&service.spec.container) {
@@ -458,13 +448,4 @@ fn is_in_project(state: &State, stack: &str, path: &str) -> bool {
     let directory = state.stacks.get(stack).map(|stack| &stack.working_dir);
     directory
         .is_some_and(|directory| !directory.is_empty() && Path::new(path).starts_with(directory))
-}
-
-fn is_system_path(path: &Path) -> bool {
-    // Desktops mount removable disks at /run/media.
-    path.starts_with("/run") && !path.starts_with("/run/media")
-        || SYSTEM_TREES.iter().any(|tree| path.starts_with(tree))
-        || SYSTEM_DIRECTORIES
-            .iter()
-            .any(|other| path == Path::new(other))
 }

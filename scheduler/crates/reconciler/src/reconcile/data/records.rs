@@ -9,7 +9,7 @@ use wharfie_model::volume::Volume;
 
 use crate::state::{Change, Draft, State};
 
-pub(crate) fn copies<'a>(state: &'a State, data: &Data) -> Option<&'a Copies> {
+pub fn copies<'a>(state: &'a State, data: &Data) -> Option<&'a Copies> {
     match data {
         Data::Volume { name } => Some(&state.volumes.get(name)?.copies),
         Data::HostPath { .. } | Data::AnonymousVolumes { .. } => {

@@ -69,16 +69,18 @@ impl HostPathError {
     }
 }
 
-/// Returns the paths to query: the paths that the stack mounts, the paths that it has written
+/// Returns the paths to query: the paths that the stack mounts, its devices, the paths that it has written
 /// to before, and those with an old copy.
 pub fn paths_of(state: &State, stack: &Stack) -> BTreeSet<String> {
     let services = stack.services.values();
+    let host_devices = (services.clone()).flat_map(|service| service.container.host_devices());
     let mounts = services.flat_map(|service| possible_mounts(&stack.name, service));
     let own = recorded(state)
         .filter(|(owner, _, copies)| *owner == stack.name || copies.any(CopyKind::is_unused));
     (mounts.map(|mount| mount.path))
         .chain(own.map(|(_, path, _)| path.to_owned()))
         .chain(devices::paths(state, stack).map(str::to_owned))
+        .chain(host_devices.map(str::to_owned))
         .filter(|path| !is_template(path))
         .collect()
 }

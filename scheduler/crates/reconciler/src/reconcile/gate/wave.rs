@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Updates that ended before this one began are ignored. Canaries do not hold dependents back,
-//! since they wait for a user.
+//! since they wait for a user. The [`members`] of a cluster wait for each other in the same way.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter;
@@ -19,7 +19,7 @@ use wharfie_model::service::{Dependency, DependencyCondition, Service};
 use wharfie_model::task::{Task, WaitsFor};
 use wharfie_model::time::Timestamp;
 
-use super::Gate;
+use super::{Gate, members};
 use crate::reconcile::{owners, slot};
 use crate::state::State;
 
@@ -63,20 +63,23 @@ fn after_earlier_waves(state: &State, service: &Service) -> Gate {
     // A container immediately loses the namespaces and volumes of a replaced owner, so its
     // successor cannot wait for the owner's other slots.
     let owners: Vec<_> = dependency::shared_with(&service.spec).into_iter().collect();
-    let awaited = earlier_waves(state, service).find(|(_, other)| {
-        let phase = other.rollout.phase;
-        // The rollback of a stopped service goes on only when a user starts the service,
-        // unless the rollback itself has stopped it.
-        let is_idle = || {
-            other.rollout.goes_back()
-                && other.rollout.held_slots.is_empty()
-                && slot::active(state, other).is_empty()
-        };
-        matches!(phase, RolloutPhase::Updating | RolloutPhase::RollingBack)
-            && !is_idle()
-            && !owners.iter().any(|(_, owner)| *owner == other.spec.name)
-    });
-    awaited.map_or(Gate::Open, |(_, other)| {
+    let dependencies = earlier_waves(state, service).map(|(_, other)| other);
+    let awaited = dependencies
+        .chain(earlier_members(state, service))
+        .find(|other| {
+            let phase = other.rollout.phase;
+            // The rollback of a stopped service goes on only when a user starts the service,
+            // unless the rollback itself has stopped it.
+            let is_idle = || {
+                other.rollout.goes_back()
+                    && other.rollout.held_slots.is_empty()
+                    && slot::active(state, other).is_empty()
+            };
+            matches!(phase, RolloutPhase::Updating | RolloutPhase::RollingBack)
+                && !is_idle()
+                && !owners.iter().any(|(_, owner)| *owner == other.spec.name)
+        });
+    awaited.map_or(Gate::Open, |other| {
         Gate::Waiting(format!("waiting for the update of {}", other.spec.name))
     })
 }
@@ -93,7 +96,8 @@ pub fn failure(state: &State, service: &Service) -> Option<String> {
         let mut services = state.stack_services(stack);
         services.any(|other| failed_outcome(other).is_some())
     };
-    let may_fail = !service.spec.depends_on.is_empty()
+    let may_fail = (!service.spec.depends_on.is_empty()
+        || service.rollout.phase == RolloutPhase::Updating)
         && state.with_memo(|FailedStacks(known)| {
             *known.entry(stack.to_owned()).or_insert_with(has_failure)
         });
@@ -104,9 +108,20 @@ pub fn failure(state: &State, service: &Service) -> Option<String> {
 pub fn find_failure(state: &State, service: &Service) -> Option<String> {
     let mut required = earlier_waves(state, service)
         .filter(|(dependency, _)| !can_do_without(service, dependency));
-    required.find_map(|(_, other)| {
+    let of_dependency = required.find_map(|(_, other)| {
         let (name, outcome) = (&other.spec.name, failed_outcome(other)?);
         Some(format!("the update of dependency {name} {outcome}"))
+    });
+    // A rollback goes on: the previous version has worked for the other members.
+    let is_new = !service.rollout.goes_back();
+    of_dependency.or_else(|| {
+        let mut members = earlier_members(state, service).filter(|_| is_new);
+        members.find_map(|other| {
+            let (name, outcome) = (&other.spec.name, failed_outcome(other)?);
+            Some(format!(
+                "the update of {name}, which runs the same image, {outcome}"
+            ))
+        })
     })
 }
 
@@ -142,14 +157,24 @@ fn earlier_waves<'a>(
     state: &'a State,
     service: &'a Service,
 ) -> impl Iterator<Item = (&'a Dependency, &'a Service)> {
-    let began = service.rollout.started_at;
-    dependencies(state, service).filter(move |(_, other)| {
-        let rollout = &other.rollout;
-        // An earlier rollback results in the version that this deployment expects.
-        let was_in_progress = rollout.phase != RolloutPhase::RolledBack
-            && rollout.ended_at.is_none_or(|end| end >= began);
-        rollout.started_at >= began || was_in_progress
-    })
+    dependencies(state, service).filter(move |(_, other)| is_concurrent(service, other))
+}
+
+/// Like [`earlier_waves`], for the members of the service's cluster. They are searched only if the caller reads on.
+fn earlier_members<'a>(
+    state: &'a State,
+    service: &'a Service,
+) -> impl Iterator<Item = &'a Service> {
+    let members = iter::once_with(move || members::before(state, service)).flatten();
+    members.filter(move |other| is_concurrent(service, other))
+}
+
+fn is_concurrent(service: &Service, other: &Service) -> bool {
+    let (began, rollout) = (service.rollout.started_at, &other.rollout);
+    // An earlier rollback results in the version that this deployment expects.
+    let was_in_progress = rollout.phase != RolloutPhase::RolledBack
+        && rollout.ended_at.is_none_or(|end| end >= began);
+    rollout.started_at >= began || was_in_progress
 }
 
 /// Returns the direct and transitive dependencies. The search only goes as far as the caller reads, and most callers

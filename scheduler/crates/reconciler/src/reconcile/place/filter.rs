@@ -27,7 +27,7 @@ impl Filter {
     ///
     /// Returns [`Unschedulable::Constraint`] for an invalid constraint.
     pub(super) fn new(spec: &ServiceSpec, data: &[Requirement]) -> Result<Self, Unschedulable> {
-        let parsed = spec.placement.constraints.iter().map(|text| {
+        let parsed = spec.constraints().map(|text| {
             Constraint::parse(text).map_err(|error| Unschedulable::Constraint {
                 error: error.to_string(),
             })

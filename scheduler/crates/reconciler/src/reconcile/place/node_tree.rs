@@ -64,7 +64,7 @@ impl PlacementRequirements {
     pub(super) fn of(spec: &ServiceSpec, data: &[Requirement]) -> Self {
         // Services with equal requirements share a tree, so no field may be forgotten here.
         let Placement {
-            constraints,
+            constraints: _,
             spread,
             platforms,
             max_replicas_per_node: _,
@@ -76,7 +76,7 @@ impl PlacementRequirements {
             .flat_map(|pin| pin.variants.keys());
         Self {
             image_platforms: variants.cloned().collect(),
-            constraints,
+            constraints: spec.constraints().map(str::to_owned).collect(),
             platforms,
             platform: spec.container.platform.clone(),
             data: data.to_vec(),

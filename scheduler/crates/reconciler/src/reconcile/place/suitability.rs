@@ -6,13 +6,13 @@ use wharfie_model::node::{Availability, Node};
 use wharfie_model::service::{Service, ServiceSpec};
 use wharfie_model::task::{Task, TaskState};
 
-use crate::reconcile::data;
 use crate::reconcile::place::filter::Filter;
 use crate::reconcile::place::unschedulable::Unschedulable;
+use crate::reconcile::{data, ties};
 use crate::state::State;
 use crate::state::specs::spec_of;
 
-/// Returns whether a task's data and constraints leave it no nodes but drained ones.
+/// Returns whether a task's data, tie and constraints leave it no nodes but drained ones.
 pub(crate) fn waits_for_drained_node(state: &State, service: &Service, task: &Task) -> bool {
     let is_drained = |node: &Arc<Node>| node.availability == Availability::Drain;
     if task.status.state >= TaskState::Assigned || !state.nodes.values().any(is_drained) {
@@ -22,8 +22,11 @@ pub(crate) fn waits_for_drained_node(state: &State, service: &Service, task: &Ta
         let data = data::requirements(state, service, spec, Some(task)).ok()?;
         Filter::new(spec, &data).ok()
     });
+    let tied_to = ties::of_task(state, service, task).and_then(|tie| tie.node);
     filter.is_some_and(|filter| {
-        (state.nodes.values()).all(|node| is_drained(node) || filter.unsuitable(node).is_some())
+        (state.nodes.values())
+            .filter(|node| tied_to.as_ref().is_none_or(|id| *id == node.id))
+            .all(|node| is_drained(node) || filter.unsuitable(node).is_some())
     })
 }
 

@@ -46,6 +46,12 @@ pub enum Unschedulable {
     Refused(BTreeMap<IneligibleReason, usize>),
     /// The container is tied to one node, which is not eligible.
     RefusedByOwnNode(IneligibleReason),
+    /// The node that the service is [tied](crate::reconcile::ties) to is not eligible.
+    RefusedByHost {
+        node: String,
+        tie: String,
+        reason: IneligibleReason,
+    },
 }
 
 /// Reason why a node is not eligible, in the order of the checks.
@@ -73,6 +79,10 @@ pub enum IneligibleReason {
     /// A container whose namespace or volumes the task shares is on another node.
     ApartFromContainer {
         container: String,
+    },
+    /// The service is [tied](crate::reconcile::ties) to another node.
+    TiedElsewhere {
+        node: String,
     },
     MaxReplicasReached {
         max: u32,
@@ -146,6 +156,7 @@ impl Unschedulable {
             | Self::Constraint { .. }
             | Self::JoinedOnDifferentNodes { .. }
             | Self::Refused(_)
+            | Self::RefusedByHost { .. }
             | Self::RefusedByOwnNode(_) => Some(ReasonCode::Unschedulable),
         }
     }
@@ -197,6 +208,7 @@ impl fmt::Display for IneligibleReason {
                     "not running container {container}, whose namespace or volumes it shares"
                 )
             }
+            Self::TiedElsewhere { node } => write!(f, "not {node}, to which the service is tied"),
             Self::MaxReplicasReached { max } => {
                 write!(f, "already at `max_replicas_per_node` ({max})")
             }
@@ -277,6 +289,11 @@ impl fmt::Display for Unschedulable {
             Self::RefusedByOwnNode(reason) => {
                 write!(f, "its node cannot run it: {}", reason.explain())
             }
+            Self::RefusedByHost { node, tie, reason } => write!(
+                f,
+                "it needs node {node}, because {tie}, but that node cannot run it: {}; to allow other nodes, add a placement constraint",
+                reason.explain()
+            ),
         }
     }
 }

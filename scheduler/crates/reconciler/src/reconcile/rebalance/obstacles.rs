@@ -69,6 +69,9 @@ pub(super) fn of_container(
         });
     }
     let container = &service.spec.container;
+    if let Some(tie) = container.host_tie() {
+        return Some(format!("it {tie}"));
+    }
     let mut group = ties.group(state, &[task]).into_iter();
     if let Some(other) = group.find(|it| it.service != task.service || it.slot != task.slot) {
         return Some(format!(
