@@ -117,7 +117,7 @@ pub(super) fn select(
     selection
 }
 
-/// A global service has its own files on each node, and all nodes have those of a shared mount.
+/// A global service has its own files on each node, and a shared mount has the same files on all nodes.
 fn written_paths(services: &Map) -> BTreeSet<String> {
     let is_global = |service: &Node| {
         let mode = service.get("deploy").and_then(|it| it.get_str("mode"));

@@ -34,7 +34,7 @@ pub struct Stack {
     /// Directory of the Compose files, for `ls` and Compose's labels.
     pub working_dir: String,
     pub config_files: Vec<String>,
-    /// The sources of the writable bind mounts in the whole project, including those of services that are not selected.
+    /// The sources of the writable bind mounts in the whole project, whether or not their services are selected.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub written_paths: BTreeSet<String>,
 }

@@ -22,7 +22,7 @@ use crate::reconcile::data::{self, Access};
 use crate::reconcile::slot;
 use crate::state::State;
 
-/// Returns the members whose updates come before that of a service. A service that does not serve waits for none: it has
+/// Returns the members that are updated before a service. A service that does not serve waits for none: it has
 /// nothing to lose, and the others may need its new version to form a quorum.
 pub(super) fn before<'a>(state: &'a State, service: &Service) -> Vec<&'a Service> {
     let serves =
