@@ -15,9 +15,9 @@ const ON_MANAGER: &str = "node.role==manager";
 
 const ENGINE_SOCKETS: [&str; 4] = [
     "/run/docker.sock",
-    "/run/wharfie.sock",
+    "/run/wharfie/wharfie.sock",
     "/var/run/docker.sock",
-    "/var/run/wharfie.sock",
+    "/var/run/wharfie/wharfie.sock",
 ];
 /// Every host has these, and one host's are as good as another's.
 const COMMON_TREES: [&str; 14] = [
@@ -248,6 +248,7 @@ mod tests {
             ("/dev/net/tun", None),
             ("/etc/localtime", None),
             ("//var/run/docker.sock", None),
+            ("/run/wharfie/wharfie.sock", None),
             ("/etc/nginx", None),
             ("/run/media/disk", None),
             ("/running", None),
