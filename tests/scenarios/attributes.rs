@@ -127,3 +127,22 @@ fn see(host: &Host, service: &str, look: &Look) -> String {
         Look::Log => host.logs(PROJECT, service),
     }
 }
+
+/// Profiles that were written before Linux 5.9 do not know close_range(2), and runc 1.1.5 runs them.
+#[test]
+fn a_seccomp_profile_may_refuse_close_range() {
+    let host = Host::new();
+    let file = "services:
+  plain: &app {image: 'busybox:1.35', command: sleep 1000, security_opt: ['seccomp:profile.json']}
+  init: {<<: *app, init: true}
+";
+    let profile = r#"{"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [{"names": ["close_range"], "action": "SCMP_ACT_ERRNO"}]}"#;
+    let path = host.project("app", file).with_file_name("profile.json");
+    std::fs::write(path, profile).unwrap();
+    host.compose("app", file, "up -d --wait").succeeds();
+    for service in ["plain", "init"] {
+        let listed = host.exec("app", service, "ls /proc/1/fd").succeeds();
+        assert_eq!(listed.stdout, "0\n1\n2\n", "{service}");
+    }
+    host.wharfie("-p app down -t0").succeeds();
+}

@@ -294,7 +294,11 @@ pub(super) fn close_on_exec_from(first: RawFd) -> nix::Result<()> {
     unsafe { close_range(first, libc::CLOSE_RANGE_CLOEXEC) }
 }
 
-/// Calls close_range(2) directly, because glibc has no wrapper before 2.34.
+/// Far more than a shim has open. `RLIMIT_NOFILE` is no bound: it is the container's by then, and may be a billion.
+const MAX_DESCRIPTORS: RawFd = 1 << 16;
+
+/// Calls close_range(2) directly, because glibc has no wrapper before 2.34. A seccomp profile that is older than
+/// this system call refuses it, so each descriptor is then handled by itself.
 ///
 /// # Safety
 ///
@@ -302,7 +306,23 @@ pub(super) fn close_on_exec_from(first: RawFd) -> nix::Result<()> {
 unsafe fn close_range(first: RawFd, flags: libc::c_uint) -> nix::Result<()> {
     // SAFETY: the call takes no pointers, and the caller answers for the descriptors.
     let result = unsafe { libc::syscall(libc::SYS_close_range, first, libc::c_uint::MAX, flags) };
-    Errno::result(result).map(drop)
+    if result == 0 {
+        return Ok(());
+    }
+    for number in first..MAX_DESCRIPTORS {
+        // SAFETY: as above.
+        let result = unsafe {
+            match flags {
+                0 => libc::close(number),
+                _ => libc::fcntl(number, libc::F_SETFD, libc::FD_CLOEXEC),
+            }
+        };
+        match Errno::result(result) {
+            Ok(_) | Err(Errno::EBADF) => {}
+            Err(errno) => return Err(errno),
+        }
+    }
+    Ok(())
 }
 
 /// Unlocks a new pseudoterminal and opens its other end without using a path.
