@@ -47,6 +47,7 @@ pub use self::unschedulable::{IneligibleReason, Unschedulable};
 use super::colocation::Ties;
 use super::data::{self, Requirement};
 use super::{fencing, home, nodes, own_volumes, restart, slot, ties, volume_copies};
+use crate::state::rebalance_plan::node_name;
 use crate::state::resource_usage::{Claim, holds_resources};
 use crate::state::specs::spec_of;
 use crate::state::{Draft, State};
@@ -135,11 +136,6 @@ fn prefers_home(state: &State, stack: &str, spec: &ServiceSpec) -> bool {
     home::creates_data(state, stack, spec)
         || is_single
             && (spec.needs_manager() || state.stack_services(stack).any(is_sidecar_with_data))
-}
-
-fn node_name(state: &State, node: &NodeId) -> String {
-    let row = state.nodes.get(node);
-    row.map_or_else(|| node.to_string(), |row| row.name().to_owned())
 }
 
 /// The state of one pass: the nodes, with the containers placed so far.
