@@ -45,8 +45,24 @@ pub(super) fn mark_interruptions(plan: &mut Plan, before: &State, commanded: &St
                 how.interrupts = true;
                 how.reason = Some("its network is replaced".to_owned());
             }
+            if let Some(warning) = missing_queue(before).filter(|_| how.clients_wait) {
+                how.clients_wait = false;
+                service.warnings.push(warning);
+            }
         }
     }
+}
+
+/// Warns if a node would refuse the connections that should wait.
+fn missing_queue(state: &State) -> Option<String> {
+    let mut ready = (state.nodes.values()).filter(|node| node.state() == NodeState::Ready);
+    ready.find_map(|node| {
+        let (name, error) = (node.name(), node.health.host.queue_error.as_ref()?);
+        Some(format!(
+            "{name} refuses new connections while the container is replaced: {error}; install the kernel modules \
+             nfnetlink_queue and nft_queue there, and restart its agent"
+        ))
+    })
 }
 
 /// Warns about the ports and domains that a service passes on to another one. Their updates do not

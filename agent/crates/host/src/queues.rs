@@ -6,6 +6,7 @@
 //!
 //! The host has a queue for its published ports and its own connections, and each container has one for its connections.
 //! A queue exists only while it is needed. If one cannot be opened, connections are refused, as they are in Docker.
+//! A node whose kernel has no queues reports that with its health, so that a plan promises no wait.
 
 mod filters;
 

@@ -20,6 +20,7 @@ use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::time::Duration;
 
 use nix::errno::Errno;
+use nix::sched::{CloneFlags, unshare};
 use nix::sys::socket::{MsgFlags, recv, send, setsockopt, sockopt};
 use wharfie_sys::nfnetlink::{self, BatchMessage, attribute, request};
 use wharfie_sys::nft_batch::{self, Field, Hook, Rule, Table};
@@ -126,6 +127,28 @@ impl ConnectionQueue {
             None => tasks::blocking(open).await,
         };
         opened.map_err(kernel("open a queue for new connections"))
+    }
+
+    /// Opens a queue in a new namespace, to find out before an update whether the kernel has queues.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Self::open`].
+    pub async fn probe() -> Result<(), NetworkError> {
+        let filter = QueueFilter {
+            ports: [(None, 1)].into(),
+            ..QueueFilter::default()
+        };
+        let open = move || {
+            unshare(CloneFlags::CLONE_NEWNET)?;
+            Self::open_here(filter).map(drop)
+        };
+        // The namespace ends with the thread.
+        let probed = tasks::blocking(move || {
+            let thread = std::thread::Builder::new().spawn(open)?;
+            (thread.join()).unwrap_or_else(|_| Err(io::Error::other("the thread panicked")))
+        });
+        (probed.await).map_err(kernel("open a queue for new connections"))
     }
 
     fn open_here(filter: QueueFilter) -> io::Result<Self> {

@@ -85,6 +85,8 @@ pub struct HostProblems {
     pub second_servers: BTreeMap<String, String>,
     /// The last error of each enabled plugin that does not run, by name.
     pub failed_plugins: BTreeMap<String, String>,
+    /// Why the kernel cannot make new connections [wait](super::interruption).
+    pub queue_error: Option<String>,
 }
 
 /// Why a task that counts as serving cannot accept the clients of its domains or published ports.

@@ -335,3 +335,22 @@ fn what_a_node_finds_on_its_host_is_an_alert_while_it_responds() {
     // A node speaks only for its own containers.
     check("n2", &closed, "");
 }
+
+#[test]
+fn a_plan_promises_no_wait_if_a_node_has_no_queue() {
+    let mut fleet = deployed("n1\nn2", "db v1 volume data");
+    let planned = |fleet: &Fleet| {
+        let (file, options) = (stack("shop", "db v2 volume data"), DeployOptions::default());
+        let mut plan = crate::plan::deployment(&fleet.state, file, options, fleet.now).unwrap();
+        let db = plan.services.remove(0);
+        (db.replacement.unwrap().clients_wait, db.warnings.concat())
+    };
+    assert_eq!(planned(&fleet), (true, String::new()));
+    let problems = HostProblems {
+        queue_error: Some("no module".into()),
+        ..HostProblems::default()
+    };
+    report(&mut fleet, "n2", problems);
+    let (clients_wait, warning) = planned(&fleet);
+    assert!(!clients_wait && warning.starts_with("n2 refuses new"));
+}

@@ -15,9 +15,10 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
 use wharfie_model::node_health::{DiskPressure, DiskProblem, HostProblems};
 use wharfie_model::task_report::{HealthReport, Report};
-use wharfie_network::Networks;
+use wharfie_network::{ConnectionQueue, Networks};
 use wharfie_node::{HostShutdown, ManagerLink, SessionReport};
 use wharfie_sys::clock::wall_time;
+use wharfie_sys::error_chain::ErrorChain;
 use wharfie_sys::tasks;
 
 use super::host_usage::HostUsage;
@@ -58,6 +59,8 @@ pub fn directories(data_root: &Path, exec_root: &Path) -> Arc<[PathBuf]> {
 /// Checks the host until the session has ended for good.
 pub async fn run(mut checks: HealthChecks) {
     let mut problems = HostProblems::default();
+    let queue_error = ConnectionQueue::probe().await.err();
+    let queue_error = queue_error.map(|error| ErrorChain(&error).to_string());
     let mut reported = None;
     let mut report_due = Instant::now();
     loop {
@@ -75,6 +78,7 @@ pub async fn run(mut checks: HealthChecks) {
             unreachable_tasks: serving.unreachable_tasks,
             second_servers: serving.second_servers,
             failed_plugins: checks.plugins.failures(),
+            queue_error: queue_error.clone(),
             ..problems
         };
         let link = *checks.manager_link_rx.borrow_and_update();

@@ -124,6 +124,7 @@ fn bounded(problems: &HostProblems) -> HostProblems {
         failing_routes: first(problems.failing_routes.iter().map(short)),
         unreachable_tasks: first(problems.unreachable_tasks.clone().into_iter()),
         second_servers: first(servers.map(|(name, other)| (short(name), short(other)))),
+        queue_error: problems.queue_error.as_ref().map(short),
         failed_plugins: first(plugins.map(|(name, error)| (short(name), short(error)))),
     }
 }
