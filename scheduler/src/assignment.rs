@@ -19,6 +19,7 @@ mod published;
 mod publisher;
 mod queues;
 mod rules;
+mod senders;
 mod trial;
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! The address of a service outlives its containers, and works like the address of a container.
 
+use std::collections::BTreeSet;
 use std::fs;
 
 use crate::docker_compose::DockerCompose;
@@ -84,6 +85,77 @@ fn nginx_still_reaches_a_service_after_updates_rollbacks_and_scaling() {
     up(5, "scale: 3", "");
     up(5, "", "");
     assert_eq!(pid(&host, "shop-proxy-1"), nginx);
+    host.wharfie("-p shop down -t0").succeeds();
+    host.leaves_nothing();
+}
+
+/// nginx 1.22 resolves the names in `set_real_ip_from` and `proxy_pass` once, and uses all of their addresses.
+#[test]
+fn a_server_sees_each_client_under_an_address_of_its_name() {
+    let cluster = Cluster::of(1, 1);
+    let host = cluster.host(0);
+    host.import("nginx", "nginx", &[]);
+    let site = "server {
+      listen 80; listen [::]:80;
+      set_real_ip_from proxy; real_ip_header X-Forwarded-For;
+      location /client { return 200 '$$remote_addr'; }
+      location /proxy { proxy_pass http://proxy/; }
+    }";
+    let up = |version: u32, replicas: u32| {
+        let file = format!(
+            "services:
+  app:
+    image: nginx
+    command: nginx -g 'daemon off;'
+    configs: [{{source: site, target: /etc/nginx/conf.d/default.conf}}]
+  proxy:
+    image: busybox:1.35
+    init: true
+    command: sh -c 'echo $$SLOT > /tmp/index.html; exec httpd -f -h /tmp'
+    environment: {{VERSION: '{version}', SLOT: '{{{{.Task.Slot}}}}'}}
+    scale: {replicas}
+networks: {{default: {{enable_ipv6: true}}}}
+configs:
+  site: {{content: {site:?}}}
+"
+        );
+        host.compose("shop", &file, "up -d --wait").succeeds();
+    };
+    let get = |slot: u32, arguments: &str| {
+        let ran = host.wharfie(&format!(
+            "container exec shop-proxy-{slot} wget -qO- {arguments}"
+        ));
+        ran.succeeds().stdout.trim().to_owned()
+    };
+    let are_trusted = |replicas: u32| {
+        for (slot, kind) in (1..=replicas).flat_map(|slot| [(slot, "a"), (slot, "aaaa")]) {
+            let app = resolve(host, "proxy", kind, "app").remove(0);
+            let app = std::net::SocketAddr::new(app.parse().unwrap(), 80);
+            let arguments = format!("--header X-Forwarded-For:192.0.2.7 http://{app}/client");
+            assert_eq!(get(slot, &arguments), "192.0.2.7", "{slot} to {app}");
+        }
+    };
+    for version in [1, 2] {
+        up(version, 1);
+        are_trusted(1);
+    }
+
+    up(2, 3);
+    host.wharfie("-p shop restart app").succeeds();
+    up(3, 3);
+    are_trusted(3);
+    for slot in 1..=3 {
+        let seen = get(slot, "http://app/client");
+        let seen = std::net::SocketAddr::new(seen.parse().unwrap(), 80);
+        let back = host.exec("shop", "app", &format!("curl -sSg http://{seen}/"));
+        assert_eq!(back.succeeds().stdout.trim(), slot.to_string());
+    }
+    let answers = || BTreeSet::from_iter((0..12).map(|_| get(1, "http://app/proxy")));
+    assert_eq!(Vec::from_iter(answers()), ["1", "2", "3"]);
+
+    up(3, 1);
+    are_trusted(1);
+    assert_eq!(Vec::from_iter(answers()), ["1"]);
     host.wharfie("-p shop down -t0").succeeds();
     host.leaves_nothing();
 }

@@ -5,7 +5,7 @@
 //!
 //! | address | promised until |
 //! |---|---|
-//! | a virtual IP | the service is removed, or leaves the network |
+//! | a virtual IP, a slot address | the service is removed, or leaves the network |
 //! | the last two of a replica | the same, or the replica is removed, loses its node, or has a static address |
 //!
 //! A replica's addresses are promised only if its service has a virtual IP, or if it is the only
@@ -146,6 +146,13 @@ impl Clients {
             held.retain(|address| !addresses.contains(address));
             // A static address takes precedence over any promise.
             held.extend(addresses.iter().filter(|address| !is_static(**address)));
+            let shared =
+                (network.virtual_addresses.iter()).filter(|it| addresses.contains(&it.address));
+            for listed in shared.flat_map(|it| &it.slots).filter(|it| it.is_listed) {
+                if slot.is_none() && !held.contains(&listed.address) {
+                    held.push(listed.address);
+                }
+            }
             if slot.is_some() {
                 held.retain(|address| service.virtual_addresses.get(&network.id) != Some(address));
                 held.drain(..held.len().saturating_sub(ADDRESSES_PER_REPLICA));
@@ -230,10 +237,10 @@ fn reached<'a>(
     network: &AssignedNetwork,
     address: IpAddr,
 ) -> Vec<&'a AssignedTask> {
-    let mut forwarded = network.virtual_addresses.iter();
-    let targets = match forwarded.find(|forwarded| forwarded.address == address) {
-        Some(forwarded) => &forwarded.backends,
-        None => &vec![address],
+    let mut forwarded = (network.virtual_addresses.iter()).flat_map(|it| it.frontends());
+    let targets = match forwarded.find(|(forwarded, _)| *forwarded == address) {
+        Some((_, backends)) => backends.into_owned(),
+        None => vec![address],
     };
     let is_target = |process: &&Process| {
         (process.address_on(&network.id)).is_some_and(|address| targets.contains(&address))

@@ -2,7 +2,7 @@
 //!
 //! | name | with a virtual IP | without |
 //! |---|---|---|
-//! | service, `STACK_SERVICE`, aliases, `hostname` | the virtual IP | the addresses of the serving containers |
+//! | service, `STACK_SERVICE`, aliases, `hostname` | the virtual IP, to which the nodes add its slot addresses | the addresses of the serving containers |
 //! | `tasks.` and one of these names | the addresses of the serving containers | the same |
 //! | container, short id, a `hostname` with a template | the container's address | the same |
 //!
@@ -18,7 +18,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use wharfie_model::assignment::{TASKS_PREFIX, VirtualAddress};
+use wharfie_model::assignment::TASKS_PREFIX;
 use wharfie_model::container::{NetworkAttachment, NetworkMode};
 use wharfie_model::content_template::is_template;
 use wharfie_model::id::NetworkId;
@@ -27,8 +27,9 @@ use wharfie_model::node::NodeStatus;
 use wharfie_model::rollout::RolloutPhase;
 use wharfie_model::service::{EndpointMode, Service, ServiceMode, ServiceSpec};
 use wharfie_model::task::{DesiredState, Task, TaskState};
+use wharfie_model::virtual_address::VirtualAddress;
 
-use super::{placeholders, spec_of, trial};
+use super::{placeholders, senders, spec_of, trial};
 use crate::reconcile::allocate::spare;
 use crate::reconcile::slot;
 use crate::state::State;
@@ -149,12 +150,9 @@ pub(super) fn of(state: &State, service: &Service) -> BTreeMap<NetworkId, Servic
             let direct_clients = direct_clients(state, service, spare);
             let pairs = spare.addresses().zip(backend.addresses());
             (table.virtual_addresses).extend(pairs.map(|(address, backend)| VirtualAddress {
-                service: service.spec.name.clone(),
-                address,
                 is_single: true,
-                backends: vec![backend],
-                replicas: Vec::new(),
                 direct_clients: direct_clients.clone(),
+                ..VirtualAddress::new(&service.spec.name, address, vec![backend])
             }));
         }
     }
@@ -229,12 +227,7 @@ impl ServiceNames {
         let containers =
             first_non_empty([&members.serving, &members.running, &members.interrupted]);
         let containers = || containers.iter().flat_map(|own| own.addresses());
-        // A virtual IP from an earlier definition keeps working, but only for clients that already
-        // know it.
-        let is_virtual = service.virtual_addresses.contains_key(network)
-            && service.spec.endpoint_mode == EndpointMode::Vip
-            && !request(state, &service.spec, network)
-                .is_some_and(NetworkAttachment::has_fixed_address);
+        let is_virtual = resolves_to_virtual_ip(state, service, network);
         let is_expected = || {
             let mut tasks = state.service_tasks(&service.id);
             !is_single(state, service) || tasks.any(|task| is_to_run(state, task))
@@ -279,14 +272,18 @@ impl ServiceNames {
                 addresses.sort();
                 addresses
             };
-            self.virtual_addresses.push(VirtualAddress {
-                service: service.spec.name.clone(),
-                address,
+            let mut shared = VirtualAddress {
                 is_single,
-                backends: in_family(backends),
                 replicas: in_family(&replicas),
-                direct_clients: Vec::new(),
-            });
+                ..VirtualAddress::new(&service.spec.name, address, in_family(backends))
+            };
+            let facts = senders::Facts {
+                network,
+                is_resolved: resolves_to_virtual_ip(state, service, network),
+                available: &in_family(&members.available),
+            };
+            senders::add(state, service, &facts, &mut shared);
+            self.virtual_addresses.push(shared);
         }
     }
 }
@@ -353,6 +350,13 @@ fn is_to_run(state: &State, task: &Task) -> bool {
 fn is_on_lost_node(state: &State, task: &Task) -> bool {
     let node = task.node.as_ref().and_then(|node| state.nodes.get(node));
     node.is_none_or(|node| node.status == NodeStatus::Down)
+}
+
+/// A virtual IP from an earlier definition keeps working, but only for clients that already know it.
+fn resolves_to_virtual_ip(state: &State, service: &Service, network: &NetworkId) -> bool {
+    service.virtual_addresses.contains_key(network)
+        && service.spec.endpoint_mode == EndpointMode::Vip
+        && !request(state, &service.spec, network).is_some_and(NetworkAttachment::has_fixed_address)
 }
 
 fn virtual_addresses(service: &Service, network: &NetworkId) -> impl Iterator<Item = IpAddr> {

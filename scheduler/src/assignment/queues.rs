@@ -30,7 +30,8 @@ pub(super) fn of(state: &State, service: &Service) -> BTreeMap<NetworkId, Assign
     let known = (interruption.stopped.iter().flat_map(|it| &it.attachments))
         .chain(service.all_spare_attachments().map(|(_, spare)| spare))
         .flat_map(|own| own.addresses().map(|address| (&own.network, address)));
-    for (network, address) in known.chain(service.all_virtual_addresses()) {
+    let shared = (service.all_virtual_addresses()).chain(service.all_slot_addresses());
+    for (network, address) in known.chain(shared) {
         let queue = (queues.entry(network.clone())).or_insert_with(|| empty.clone());
         queue.addresses.insert(address);
     }

@@ -85,6 +85,7 @@ pub(super) fn create(
         anonymous_volumes: AnonymousVolumes::TakeOver,
         virtual_addresses: BTreeMap::new(),
         virtual_addresses_ipv6: BTreeMap::new(),
+        slot_addresses: BTreeMap::new(),
         spare_attachments: BTreeMap::new(),
         restart: None,
         rebalance: None,

@@ -917,9 +917,7 @@ fn drop_unused_addresses(state: &State, service: &mut Service) {
         .flat_map(|spec| spec.container.requested_networks())
         .filter_map(|request| Some(&state.network_named(&request.network)?.id))
         .collect();
-    let stays = |id: &NetworkId| used.contains(id);
-    service.virtual_addresses.retain(|id, _| stays(id));
-    service.virtual_addresses_ipv6.retain(|id, _| stays(id));
+    service.keep_addresses_on(|id| used.contains(id));
 }
 
 /// Returns whether a removal has reached all of the service's containers, which may still be

@@ -127,13 +127,14 @@ fn records(
     let linked = view.links.get(&text).unwrap_or(&text);
     match zones.addresses(&view.networks, linked) {
         Lookup::Found(addresses) => {
-            if let Some(addresses) = own_first(addresses, zones, view) {
-                return Lookup::Found(address_records(&addresses));
-            }
-            let mut records = address_records(addresses);
-            if !records.is_empty() {
-                let first = rotation % records.len();
-                records.rotate_left(first);
+            let mut records = match own_first(addresses, zones, view) {
+                Some(addresses) => address_records(&addresses),
+                None => rotated(address_records(addresses), rotation),
+            };
+            // Most clients use the first address, and the virtual IP balances better than any order could.
+            for other in (addresses.iter()).filter(|it| !view.virtual_addresses.contains_key(it)) {
+                let slots = address_records(zones.slots(&view.networks, *other));
+                records.extend(rotated(slots, rotation));
             }
             Lookup::Found(records)
         }
@@ -143,6 +144,12 @@ fn records(
             None => Lookup::NotAuthoritative,
         },
     }
+}
+
+fn rotated(mut records: Vec<Record>, rotation: usize) -> Vec<Record> {
+    let first = rotation.checked_rem(records.len()).unwrap_or(0);
+    records.rotate_left(first);
+    records
 }
 
 /// Returns the answer for a name of the container's own service, or `None` for other names.

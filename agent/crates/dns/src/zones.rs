@@ -24,6 +24,8 @@ struct Zone {
     reverse: HashMap<IpAddr, String>,
     /// The containers of each virtual IP that has several replicas.
     replicas: HashMap<IpAddr, Vec<IpAddr>>,
+    /// The slot addresses of those replicas.
+    slots: HashMap<IpAddr, Vec<IpAddr>>,
 }
 
 /// The result of a lookup in the zones of some networks.
@@ -73,6 +75,12 @@ impl Zones {
         (zones.find_map(|zone| zone.replicas.get(&address))).map_or(&[], Vec::as_slice)
     }
 
+    /// Returns the slot addresses that a name has in addition to a virtual IP.
+    pub(super) fn slots(&self, networks: &[NetworkId], address: IpAddr) -> &[IpAddr] {
+        let mut zones = networks.iter().filter_map(|id| self.0.get(id));
+        (zones.find_map(|zone| zone.slots.get(&address))).map_or(&[], Vec::as_slice)
+    }
+
     /// Looks up the name of an address on one of these networks.
     pub(super) fn name(&self, networks: &[NetworkId], address: IpAddr) -> Lookup<String> {
         let zone = (networks.iter())
@@ -112,6 +120,14 @@ impl Zone {
             }
         }
         reverse.retain(|_, name| !name.is_empty());
+        let mut slots: HashMap<IpAddr, Vec<IpAddr>> = HashMap::new();
+        for service in &network.virtual_addresses {
+            for slot in service.slots.iter().filter(|slot| slot.is_listed) {
+                slots.entry(service.address).or_default().push(slot.address);
+                let name = reverse.get(&service.address).cloned();
+                reverse.extend(name.map(|name| (slot.address, name)));
+            }
+        }
         Self {
             name: network.name.to_lowercase(),
             subnets: (std::iter::once(network.subnet))
@@ -120,6 +136,7 @@ impl Zone {
             names: network.names.clone(),
             fallback_names: network.fallback_names.clone(),
             reverse,
+            slots,
             replicas: (network.virtual_addresses.iter())
                 .filter(|service| !service.replicas.is_empty())
                 .map(|service| (service.address, service.replicas.clone()))

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 use tracing::warn;
 use wharfie_model::assignment::{AssignedNetwork, Assignment, IngressPort, PeerState};
 use wharfie_model::id::{ContainerId, NetworkId};
@@ -34,6 +34,9 @@ use super::{LinuxHost, has_namespaces};
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Retry interval while another program holds a published port.
 const PORT_RETRY_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How long a start waits for the rules of the other containers.
+const BALANCE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Applies each announced assignment until the host is dropped.
 pub(super) async fn run(host: Weak<LinuxHost>, mut announced: watch::Receiver<Arc<Routing>>) {
@@ -52,7 +55,11 @@ pub(super) async fn run(host: Weak<LinuxHost>, mut announced: watch::Receiver<Ar
             host.publish(&mut published, &assignment.published),
             host.route(assignment),
             host.balance_host(&assignment.networks),
-            host.balance_all(),
+            async {
+                let is_balanced = host.balance_all().await;
+                host.balanced_tx.send_replace(assignment.number());
+                is_balanced
+            },
         );
         timeout_at = host.queues.next_deadline(Instant::now());
         host.queue_all(assignment, Change::Replace).await;
@@ -105,6 +112,17 @@ impl LinuxHost {
             let states = routing.unreachable.states.clone();
             *routing = Arc::new(Routing::of(self.announced_tx.borrow().clone(), states));
         });
+    }
+
+    /// Returns a future that ends when this node's containers have the rules of the assignment that is the last one now.
+    /// They would otherwise see the first connections of a new container under its own address.
+    pub(super) fn until_balanced(&self) -> impl Future<Output = ()> + use<> {
+        let number = self.announced_tx.borrow().number();
+        let mut balanced = self.balanced_tx.subscribe();
+        async move {
+            // A start must not depend on a load balancer that is stuck.
+            let _ = timeout(BALANCE_TIMEOUT, balanced.wait_for(|it| *it >= number)).await;
+        }
     }
 
     /// Tells the load balancers which containers this node cannot reach.

@@ -141,6 +141,8 @@ pub struct LinuxHost {
     routing_tx: watch::Sender<Arc<routing::Routing>>,
     /// The last assignment that [`balancers`] has applied.
     applied_tx: watch::Sender<Arc<Assignment>>,
+    /// The number of the last assignment whose virtual addresses [`balancers`] has tried to load into the containers.
+    balanced_tx: watch::Sender<(u64, u64)>,
     /// Locks that keep two updates of one container's virtual addresses in order. Several
     /// containers share a lock.
     balance_locks: [tokio::sync::Mutex<()>; 16],
@@ -171,6 +173,7 @@ impl LinuxHost {
             announced_tx: watch::Sender::default(),
             routing_tx,
             applied_tx: watch::Sender::default(),
+            balanced_tx: watch::Sender::default(),
             balance_locks: Default::default(),
         });
         tasks::spawn(async move {

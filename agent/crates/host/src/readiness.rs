@@ -21,10 +21,10 @@ use futures::future::join_all;
 use tokio::net::TcpSocket;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
-use wharfie_model::assignment::VirtualAddress;
 use wharfie_model::container::Protocol;
 use wharfie_model::id::TaskId;
 use wharfie_model::interruption::WaitingClients;
+use wharfie_model::virtual_address::VirtualAddress;
 use wharfie_node::host::Run;
 use wharfie_sys::namespace::NetworkNamespace;
 

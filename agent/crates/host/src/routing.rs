@@ -53,17 +53,20 @@ fn remove_unreachable(
     states: &BTreeMap<IpAddr, PeerState>,
 ) -> BTreeSet<(Frontend, IpAddr)> {
     let mut last_resorts = BTreeSet::new();
-    let mut filter = |frontend: Frontend, backends: &mut Vec<IpAddr>| {
-        keep_reachable(backends, |address| *address, states);
+    let mut note_kept = |frontend: Frontend, backends: &[IpAddr]| {
         let kept = backends.iter().filter(|it| states.contains_key(it));
         last_resorts.extend(kept.map(|address| (frontend, *address)));
     };
     let networks = assignment.networks.iter_mut();
     for service in networks.flat_map(|network| &mut network.virtual_addresses) {
-        filter(Frontend::Address(service.address), &mut service.backends);
+        keep_reachable(&mut service.backends, |address| *address, states);
+        for (address, backends) in service.frontends() {
+            note_kept(Frontend::Address(address), &backends);
+        }
     }
     for port in &mut assignment.published {
-        filter(Frontend::Port(port.port), &mut port.backends);
+        keep_reachable(&mut port.backends, |address| *address, states);
+        note_kept(Frontend::Port(port.port), &port.backends);
         port.other_backends.retain(|it| !states.contains_key(it));
     }
     let http = &mut assignment.http;

@@ -181,6 +181,7 @@ impl LinuxHost {
         image: &ImageDefaults,
         pid: u32,
     ) -> Result<(Timestamp, BTreeMap<String, u16>), OpError> {
+        let balanced = self.until_balanced();
         self.claim_database(run, image, pid).await?;
         let id = &run.task.container;
         let ports = match self.connect(run, pid).await {
@@ -193,6 +194,9 @@ impl LinuxHost {
             }
             Err(error) => return Err(error),
         };
+        if !run.task.virtual_addresses.is_empty() {
+            balanced.await;
+        }
         let started = self.drivers.containers.start(id).await?;
         Ok((started, ports))
     }

@@ -2,11 +2,13 @@
 //! Does no I/O.
 //!
 //! The client's own namespace picks one of the service's containers on the first packet of a
-//! connection, and conntrack remembers the choice. The server therefore sees the client's real
-//! address, and no other host has to respond for the virtual address.
+//! connection, and conntrack remembers the choice. No other host has to respond for the virtual
+//! address. In turn, the server's namespace replaces the client's address with [the one that its name resolves
+//! to](wharfie_model::virtual_address). On the wire, both addresses are real.
 //!
 //! ```text
 //! client ── connect 10.1.0.9 ──► output: 10.1.0.9 → one of {10.1.0.2, 10.1.0.3} ──► eth0
+//! server ◄── from 10.1.0.8 ──── input:  10.1.0.4 → 10.1.0.8 ◄──────────────────── eth0
 //! ```
 //!
 //! The same applies to packets that the container forwards for others, as a VPN gateway or a nested
@@ -25,14 +27,17 @@
 //! A service has a virtual address even with one replica, because clients such as nginx resolve a name only once.
 //! Nothing here needs IPVS.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use wharfie_model::assignment::AssignedNetwork;
+use wharfie_model::virtual_address::VirtualAddress;
 use wharfie_sys::nfnetlink::BatchMessage;
 use wharfie_sys::nft_batch::{Hook, Rule, Table};
 
 use super::address::Family;
+use super::conntrack::Flow;
 
 /// The chain that sends a connection's first packet to its service's chain.
 const SERVICES: &str = "services";
@@ -45,23 +50,29 @@ const FORWARDED: &str = "forwarded";
 const HAIRPIN: &str = "hairpin";
 /// The chain that refuses connections to services without a container.
 const REFUSE: &str = "refuse";
+/// The chain that translates the addresses of clients.
+const SOURCES: &str = "sources";
 
 /// The base chains with their types, hooks and priorities.
-const BASE_CHAINS: [(&str, &str, i32, i32); 4] = [
+const BASE_CHAINS: [(&str, &str, i32, i32); 5] = [
     (BALANCE, "nat", libc::NF_INET_LOCAL_OUT, -100),
     (FORWARDED, "nat", libc::NF_INET_PRE_ROUTING, -100),
     (HAIRPIN, "nat", libc::NF_INET_POST_ROUTING, 100),
     (REFUSE, "filter", libc::NF_INET_LOCAL_OUT, 0),
+    (SOURCES, "nat", libc::NF_INET_LOCAL_IN, 100),
 ];
 
 /// The containers behind each virtual address.
 type Services = BTreeMap<IpAddr, Vec<IpAddr>>;
+/// The address under which each container of another service is seen.
+type Sources = BTreeMap<IpAddr, IpAddr>;
 
 /// The balancing in a container's namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Balanced {
     /// The services, each with the containers that get new connections.
     services: Services,
+    sources: Sources,
     /// Running containers that only keep their existing connections.
     leaving: BTreeSet<IpAddr>,
 }
@@ -69,10 +80,28 @@ pub(super) struct Balanced {
 /// Addresses whose conntrack entries must be deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct StaleTargets {
-    /// Addresses whose UDP flows are deleted. The container may still have TCP connections.
-    pub(super) udp: BTreeSet<IpAddr>,
+    /// Virtual addresses, each with a container that it no longer leads to. Their UDP flows are deleted, but the container
+    /// may still have TCP connections.
+    pub(super) udp: BTreeSet<(IpAddr, IpAddr)>,
     /// Addresses that no container has, because the container exited or the address is virtual.
     pub(super) all: BTreeSet<IpAddr>,
+}
+
+impl StaleTargets {
+    pub(super) fn is_withdrawn(&self, flow: &Flow) -> bool {
+        // A flow that the other container has begun also carries this container's packets to it.
+        self.udp
+            .contains(&(flow.destination.ip(), flow.reply_source.ip()))
+            || self
+                .udp
+                .contains(&(flow.reply_destination.ip(), flow.source.ip()))
+    }
+
+    pub(super) fn is_gone(&self, flow: &Flow) -> bool {
+        let has_translated_source = flow.source.ip() != flow.reply_destination.ip();
+        self.all.contains(&flow.reply_source.ip())
+            || has_translated_source && self.all.contains(&flow.source.ip())
+    }
 }
 
 impl Balanced {
@@ -80,7 +109,12 @@ impl Balanced {
     /// every container.
     pub(super) fn is_current(&self, networks: &[&AssignedNetwork], own: &[IpAddr]) -> bool {
         let wanted = BTreeMap::from_iter(wanted(networks, own));
-        self.leaving.is_empty() && self.services.iter().eq(wanted)
+        let known = self.services.iter();
+        self.leaving.is_empty()
+            && known
+                .map(|(address, all)| (*address, Cow::from(all)))
+                .eq(wanted)
+            && self.sources == sources(networks, own)
     }
 
     /// Returns the balancing for these networks, and the flows that must be deleted.
@@ -90,7 +124,7 @@ impl Balanced {
         own: &[IpAddr],
     ) -> (Self, StaleTargets) {
         let services: Services = (wanted(networks, own))
-            .map(|(address, backends)| (*address, backends.clone()))
+            .map(|(address, backends)| (address, backends.into_owned()))
             .collect();
         let (old_backends, backends) = (backends(&self.services), backends(&services));
         let before = old_backends.union(&self.leaving).copied();
@@ -111,28 +145,49 @@ impl Balanced {
         let changed = (self.services.iter()).filter(|(key, it)| services.get(key) != Some(it));
         let withdrawn = changed.flat_map(|(address, before)| {
             let after: BTreeSet<&IpAddr> = services.get(address).into_iter().flatten().collect();
-            before.iter().filter(move |target| !after.contains(target))
+            let left = before.iter().filter(move |target| !after.contains(target));
+            left.map(|target| (*address, *target))
         });
         let stale = StaleTargets {
-            udp: (withdrawn.copied().filter(|target| !gone.contains(target))).collect(),
+            udp: withdrawn
+                .filter(|(_, target)| !gone.contains(target))
+                .collect(),
             all: gone.into_iter().chain(appeared).collect(),
         };
-        (Self { services, leaving }, stale)
+        let sources = sources(networks, own);
+        (
+            Self {
+                services,
+                sources,
+                leaving,
+            },
+            stale,
+        )
     }
 
     /// Returns the transaction that changes the rules of `self` into the rules of `next`. It is
     /// empty if they are the same.
     pub(super) fn messages(&self, next: &Self) -> Vec<BatchMessage> {
         let of_family = |family: Family| {
-            let select = |balanced: &Self| {
-                (balanced.services.iter())
-                    .filter(|(address, _)| Family::of(**address) == family)
-                    .map(|(address, backends)| (*address, backends.clone()))
-                    .collect()
-            };
-            change_table(family, &select(self), &select(next))
+            let (before, after) = (self.of_family(family), next.of_family(family));
+            let mut messages = change_table(family, &before.services, &after.services);
+            if !after.services.is_empty() {
+                messages.extend(change_sources(
+                    table(family),
+                    &before.sources,
+                    &after.sources,
+                ));
+            }
+            messages
         };
         [of_family(Family::V4), of_family(Family::V6)].concat()
+    }
+
+    fn of_family(&self, family: Family) -> Self {
+        let mut rules = self.clone();
+        rules.services.retain(|it, _| Family::of(*it) == family);
+        rules.sources.retain(|it, _| Family::of(*it) == family);
+        rules
     }
 }
 
@@ -141,12 +196,49 @@ impl Balanced {
 fn wanted<'a>(
     networks: &'a [&AssignedNetwork],
     own: &'a [IpAddr],
-) -> impl Iterator<Item = (&'a IpAddr, &'a Vec<IpAddr>)> {
+) -> impl Iterator<Item = (IpAddr, Cow<'a, [IpAddr]>)> {
     (networks.iter())
         .flat_map(|network| &network.virtual_addresses)
-        .filter(|service| !own.contains(&service.address))
         .filter(|service| !service.direct_clients.iter().any(|it| own.contains(it)))
-        .map(|service| (&service.address, &service.backends))
+        .flat_map(VirtualAddress::frontends)
+        .filter(|(address, _)| !own.contains(address))
+}
+
+/// Returns the addresses that a container sees instead of its clients'. Replicas know each other by their own addresses.
+fn sources(networks: &[&AssignedNetwork], own: &[IpAddr]) -> Sources {
+    let is_own = |service: &VirtualAddress| {
+        let senders = service.sources().map(|(sender, _)| sender);
+        (senders.chain(service.replicas.iter().copied())).any(|it| own.contains(&it))
+    };
+    (networks.iter())
+        .flat_map(|network| &network.virtual_addresses)
+        .filter(|service| !is_own(service))
+        .flat_map(VirtualAddress::sources)
+        .filter(|(sender, seen)| sender != seen)
+        .collect()
+}
+
+fn table(family: Family) -> Table {
+    let family = match family {
+        Family::V4 => libc::NFPROTO_IPV4,
+        Family::V6 => libc::NFPROTO_IPV6,
+    };
+    Table {
+        name: "wharfie",
+        family,
+    }
+}
+
+/// Updates the chain [`SOURCES`]. As long as clients only appear, their rules are appended.
+fn change_sources(table: Table, before: &Sources, after: &Sources) -> Vec<BatchMessage> {
+    let only_adds = (before.iter()).all(|(sender, seen)| after.get(sender) == Some(seen));
+    let added = (after.iter()).filter(|(sender, _)| !only_adds || !before.contains_key(sender));
+    let rules = added.map(|(sender, seen)| Rule::default().source_is(*sender).snat(*seen));
+    let flush = (!only_adds).then(|| table.flush_chain(SOURCES));
+    (flush
+        .into_iter()
+        .chain(rules.map(|rule| table.append(SOURCES, rule))))
+    .collect()
 }
 
 fn backends(services: &Services) -> BTreeSet<IpAddr> {
@@ -159,14 +251,11 @@ fn backends(services: &Services) -> BTreeSet<IpAddr> {
 /// The connection would then go to the virtual address itself, where no container responds.
 fn change_table(family: Family, before: &Services, after: &Services) -> Vec<BatchMessage> {
     // The code of "port unreachable" is from RFC 792 and RFC 4443.
-    let (family, port_unreachable) = match family {
-        Family::V4 => (libc::NFPROTO_IPV4, 3),
-        Family::V6 => (libc::NFPROTO_IPV6, 4),
+    let port_unreachable = match family {
+        Family::V4 => 3,
+        Family::V6 => 4,
     };
-    let table = Table {
-        name: "wharfie",
-        family,
-    };
+    let table = table(family);
     if before == after {
         return Vec::new();
     }

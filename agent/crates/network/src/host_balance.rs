@@ -60,9 +60,9 @@ fn choose_backends(networks: &[AssignedNetwork]) -> HostBackends {
             .flat_map(|overlay| &overlay.remote)
             .map(|endpoint| endpoint.address)
             .collect();
-        for service in &network.virtual_addresses {
-            let local_first = (service.backends.iter()).min_by_key(|own| remote.contains(own));
-            backends.extend(local_first.map(|backend| (service.address, *backend)));
+        for (address, all) in (network.virtual_addresses.iter()).flat_map(|it| it.frontends()) {
+            let local_first = all.iter().min_by_key(|own| remote.contains(own));
+            backends.extend(local_first.map(|backend| (address, *backend)));
         }
     }
     backends

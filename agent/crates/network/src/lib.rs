@@ -567,10 +567,10 @@ impl Networks {
                 nfnetlink::transact(&socket, nft_batch::SUBSYSTEM, &messages)?;
             }
             if !stale.udp.is_empty() {
-                conntrack::drain_udp_flows(|flow| stale.udp.contains(&flow.reply_source.ip()));
+                conntrack::drain_udp_flows(|flow| stale.is_withdrawn(flow));
             }
             if !stale.all.is_empty() {
-                conntrack::delete_flows(|flow| stale.all.contains(&flow.reply_source.ip()));
+                conntrack::delete_flows(|flow| stale.is_gone(flow));
             }
             Ok(socket)
         };

@@ -15,8 +15,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use nix::sched::{CloneFlags, unshare};
-use wharfie_model::assignment::{AssignedInterface, AssignedIpv6, VirtualAddress};
+use wharfie_model::assignment::{AssignedInterface, AssignedIpv6};
 use wharfie_model::container::{Protocol, PublishMode};
+use wharfie_model::virtual_address::VirtualAddress;
 
 use super::*;
 
@@ -912,6 +913,8 @@ fn a_virtual_address_balances_between_its_backends() {
         let client = connected(&networks, &net, 4, &[]).await;
         let (_a, _b) = (a.serve("a", 80).await, b.serve("b", 80).await);
         let service = |backends: &[u8]| VirtualAddress {
+            senders: Vec::new(),
+            slots: Vec::new(),
             service: "web".to_owned(),
             is_single: false,
             replicas: Vec::new(),

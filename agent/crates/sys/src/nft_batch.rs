@@ -257,12 +257,21 @@ impl Rule {
 
     /// `dnat to 10.1.0.2`
     pub fn dnat(self, address: IpAddr) -> Self {
+        self.nat(libc::NFT_NAT_DNAT, address)
+    }
+
+    /// `snat to 10.1.0.2`
+    pub fn snat(self, address: IpAddr) -> Self {
+        self.nat(libc::NFT_NAT_SNAT, address)
+    }
+
+    fn nat(self, kind: i32, address: IpAddr) -> Self {
         let family = match address {
             IpAddr::V4(_) => libc::NFPROTO_IPV4,
             IpAddr::V6(_) => libc::NFPROTO_IPV6,
         };
-        let kind = libc::NFT_NAT_DNAT.cast_unsigned();
-        let nat = numbers(&[(1, kind), (2, family.cast_unsigned()), (3, REGISTER)]);
+        let (kind, family) = (kind.cast_unsigned(), family.cast_unsigned());
+        let nat = numbers(&[(1, kind), (2, family), (3, REGISTER)]);
         self.load(&octets(address)).with("nat", &nat)
     }
 

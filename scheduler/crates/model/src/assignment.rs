@@ -33,6 +33,7 @@ use crate::service::RestartPolicy;
 use crate::source_ranges::SourceRanges;
 use crate::task::{AnonymousMounts, DesiredState, StopRequest};
 use crate::time::Timestamp;
+use crate::virtual_address::VirtualAddress;
 use crate::volume::VolumeSpec;
 
 /// Prefix that makes a service name resolve to the container addresses instead of the virtual IP.
@@ -488,26 +489,6 @@ pub struct AssignedCertificate {
     pub chain: String,
     /// Private key in PEM format.
     pub key: Secret,
-}
-
-/// A service's virtual IP, or a slot's spare address. It forwards to container addresses in the
-/// same family.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct VirtualAddress {
-    pub service: String,
-    pub address: IpAddr,
-    /// Whether the address belongs to a single replica.
-    #[serde(default)]
-    pub is_single: bool,
-    /// Addresses of the serving containers in a stable order. If empty, connections are refused.
-    pub backends: Vec<IpAddr>,
-    /// With several replicas: the containers that run or are about to. They find each other by the service's name.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub replicas: Vec<IpAddr>,
-    /// Addresses of clients that bypass redirection: the peer replicas of a starting or stopping
-    /// container that has this address.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub direct_clients: Vec<IpAddr>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

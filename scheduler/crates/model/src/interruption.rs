@@ -46,7 +46,7 @@ pub struct AssignedQueue {
     pub since: Timestamp,
     /// A node counts this from the first assignment with the queue, so it needs neither a leader nor a correct clock.
     pub timeout: Duration,
-    /// The service's virtual IPs, and the addresses of its stopped containers.
+    /// The service's virtual IPs and slot addresses, and the addresses of its stopped containers.
     pub addresses: BTreeSet<IpAddr>,
     /// The containers that never wait, because the service may need their connections to become ready.
     pub direct_clients: BTreeSet<IpAddr>,

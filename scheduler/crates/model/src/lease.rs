@@ -39,6 +39,8 @@ pub enum LeaseHolder {
     Container(String),
     /// A service, by its full name: its virtual IP, or otherwise the address of its only replica.
     Service(String),
+    /// The slot address of a service with this full name.
+    Slot(String, u32),
 }
 
 /// The leases of a network or a volume, oldest first.

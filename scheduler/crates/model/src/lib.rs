@@ -84,4 +84,5 @@ pub mod time;
 pub mod ui_access;
 pub mod unclean_stop;
 pub mod update_order;
+pub mod virtual_address;
 pub mod volume;

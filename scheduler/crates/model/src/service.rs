@@ -24,6 +24,7 @@ use super::schedule::{JobState, Schedule};
 use super::scope::StackScope;
 use super::task::{StopRequest, WaitsFor};
 use super::time::Timestamp;
+use super::virtual_address::SlotAddress;
 use super::volume::VolumeSpec;
 use crate::autoscale::{Autoscale, ScalingStep};
 use crate::backup::BackupPolicy;
@@ -412,6 +413,9 @@ pub struct Service {
     /// The virtual IPv6 addresses on dual-stack networks.
     #[serde(default)]
     pub virtual_addresses_ipv6: BTreeMap<NetworkId, Ipv6Addr>,
+    /// The addresses of the slots, on the networks where the service has had a virtual IP and several replicas.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub slot_addresses: BTreeMap<NetworkId, BTreeMap<u32, SlotAddress>>,
     /// The previous addresses of slots, which forward to their current containers.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub spare_attachments: BTreeMap<u32, Vec<Attachment>>,
@@ -463,6 +467,21 @@ impl Service {
             .iter()
             .map(|(network, address)| (network, *address))
             .chain(ipv6.map(|(network, address)| (network, IpAddr::V6(*address))))
+    }
+
+    /// Returns the slot addresses of all families, with their networks.
+    pub fn all_slot_addresses(&self) -> impl Iterator<Item = (&NetworkId, IpAddr)> {
+        self.slot_addresses.iter().flat_map(|(network, slots)| {
+            let addresses = slots.values().flat_map(|slot| slot.addresses());
+            addresses.map(move |address| (network, address))
+        })
+    }
+
+    /// Releases the virtual IPs and slot addresses on all other networks.
+    pub fn keep_addresses_on(&mut self, stays: impl Fn(&NetworkId) -> bool) {
+        self.virtual_addresses.retain(|id, _| stays(id));
+        self.virtual_addresses_ipv6.retain(|id, _| stays(id));
+        self.slot_addresses.retain(|id, _| stays(id));
     }
 
     /// Returns a slot's spare addresses on the networks where the service still has a virtual IP.

@@ -118,7 +118,7 @@ fn subnet_usage(state: &State, network: &Network) -> BTreeMap<String, SubnetStat
     let shared = state
         .services
         .values()
-        .flat_map(|service| service.all_virtual_addresses());
+        .flat_map(|service| (service.all_virtual_addresses()).chain(service.all_slot_addresses()));
     taken.extend(shared.filter_map(|(id, address)| (*id == network.id).then_some(address)));
     let spare = (state.services.values())
         .flat_map(|service| service.all_spare_attachments())

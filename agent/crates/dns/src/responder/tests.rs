@@ -1,5 +1,7 @@
 use std::collections::BTreeMap;
 
+use wharfie_model::virtual_address::{AssignedSlotAddress, VirtualAddress};
+
 use super::*;
 use crate::zones::tests::networks;
 
@@ -48,13 +50,10 @@ fn a_containers_service_name_resolves_to_its_own_address_first() {
     let (address, own) = (IpAddr::from([10, 1, 1, 254]), IpAddr::from([10, 1, 1, 9]));
     let answer = |replicas: &[u8]| {
         let mut networks = networks(&["front: web=10.1.1.254"]);
-        networks[0].virtual_addresses = vec![wharfie_model::assignment::VirtualAddress {
-            service: "web".to_owned(),
-            address,
-            is_single: replicas.is_empty(),
+        networks[0].virtual_addresses = vec![VirtualAddress {
             replicas: replicas.iter().map(|it| [10, 1, 1, *it].into()).collect(),
-            backends: Vec::new(),
-            direct_clients: Vec::new(),
+            slots: vec![slot(253, true)],
+            ..VirtualAddress::new("web", address, Vec::new())
         }];
         let view = DnsView {
             virtual_addresses: [(address, own)].into(),
@@ -67,6 +66,42 @@ fn a_containers_service_name_resolves_to_its_own_address_first() {
     assert_eq!(
         answer(&[8, 9, 10]),
         "No Error 2 10.1.1.9 2 10.1.1.8 2 10.1.1.10"
+    );
+}
+
+fn slot(last: u8, is_listed: bool) -> AssignedSlotAddress {
+    AssignedSlotAddress {
+        address: [10, 1, 1, last].into(),
+        is_listed,
+        senders: Vec::new(),
+        own_backends: None,
+    }
+}
+
+#[test]
+fn the_slot_addresses_follow_the_virtual_ip_and_resolve_back() {
+    let mut networks = networks(&["front: web=10.1.1.254"]);
+    networks[0].virtual_addresses = vec![VirtualAddress {
+        slots: vec![slot(253, true), slot(252, true), slot(251, false)],
+        ..VirtualAddress::new("web", [10, 1, 1, 254].into(), Vec::new())
+    }];
+    let zones = Zones::new(&networks);
+    let answer = |name: &str, kind| {
+        show(respond(
+            &query(name, kind),
+            Transport::Udp,
+            &zones,
+            &front(),
+            1,
+        ))
+    };
+    assert_eq!(
+        answer("web.", RecordType::A),
+        "No Error 2 10.1.1.254 2 10.1.1.252 2 10.1.1.253"
+    );
+    assert_eq!(
+        answer("252.1.1.10.in-addr.arpa.", RecordType::PTR),
+        "No Error 2 web.shop_front."
     );
 }
 

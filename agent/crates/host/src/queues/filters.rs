@@ -45,7 +45,11 @@ pub(super) fn of_container(task: &AssignedTask, queues: &[&AssignedQueue]) -> Qu
 /// Returns whether an address leads to a running container, or is a virtual IP, which refuses connections by itself.
 pub(super) fn is_in_use(assignment: &Assignment, address: &IpAddr) -> bool {
     assignment.networks.iter().any(|network| {
-        (network.virtual_addresses.iter()).any(|it| it.address == *address)
+        (network
+            .virtual_addresses
+            .iter()
+            .flat_map(|it| it.frontends()))
+        .any(|it| it.0 == *address)
             || network.names.values().any(|it| it.contains(address))
     })
 }

@@ -5,8 +5,9 @@ use std::net::IpAddr;
 use std::process::Command;
 
 use nix::sched::{CloneFlags, unshare};
-use wharfie_model::assignment::{AssignedNetwork, VirtualAddress};
+use wharfie_model::assignment::AssignedNetwork;
 use wharfie_model::id::NetworkId;
+use wharfie_model::virtual_address::VirtualAddress;
 use wharfie_sys::nfnetlink::{open, transact};
 use wharfie_sys::nft_batch::SUBSYSTEM;
 
@@ -33,16 +34,12 @@ fn network(services: Services<'_>) -> AssignedNetwork {
         queues: Vec::new(),
         virtual_addresses: services
             .iter()
-            .map(|(address, backends)| VirtualAddress {
-                service: String::new(),
-                is_single: false,
-                replicas: Vec::new(),
-                direct_clients: Vec::new(),
-                address: address.parse().unwrap(),
-                backends: backends
-                    .iter()
-                    .map(|backend| backend.parse().unwrap())
-                    .collect(),
+            .map(|(address, backends)| {
+                let backends = Vec::from_iter(backends.iter().map(|it| it.parse().unwrap()));
+                VirtualAddress {
+                    senders: backends.iter().take(1).copied().collect(),
+                    ..VirtualAddress::new("", address.parse().unwrap(), backends)
+                }
             })
             .collect(),
     }
@@ -101,6 +98,7 @@ fn connections_are_distributed_round_robin() {
             HAIRPIN,
             "refuse:",
             "services: ip daddr 10.1.0.9 goto to_10_1_0_9; ip daddr 10.1.0.10 dnat to 10.1.0.5",
+            "sources: ip saddr 10.1.0.2 snat to 10.1.0.9; ip saddr 10.1.0.5 snat to 10.1.0.10",
             "to_10_1_0_9: numgen inc mod 3 0 dnat to 10.1.0.2; numgen inc mod 2 0 dnat to 10.1.0.3; dnat to 10.1.0.4",
         ]
     );
@@ -110,7 +108,10 @@ fn connections_are_distributed_round_robin() {
 fn a_service_without_backends_refuses() {
     let chains = after(&[(&[], &[("10.1.0.9", &[])])]);
     let refuse = "refuse: ip daddr 10.1.0.9 reject with tcp reset; ip daddr 10.1.0.9 reject";
-    assert_eq!(chains, [BALANCE, FORWARDED, HAIRPIN, refuse, "services:"]);
+    assert_eq!(
+        chains,
+        [BALANCE, FORWARDED, HAIRPIN, refuse, "services:", "sources:"]
+    );
 }
 
 /// Checks the last octets of the addresses whose flows are deleted (UDP only, and all), given the
@@ -125,7 +126,7 @@ fn check_stale(balanced: &mut Balanced, running: &[u8], backends: &[u8], expecte
     *balanced = next;
     let addresses = |expected: &[u8]| expected.iter().map(address).collect();
     let expected = StaleTargets {
-        udp: addresses(expected.0),
+        udp: (expected.0.iter().map(|it| (address(&9), address(it)))).collect(),
         all: addresses(expected.1),
     };
     assert_eq!(stale, expected, "{running:?} {backends:?}");
@@ -151,7 +152,10 @@ fn udp_flows_leave_a_container_reachable_only_through_its_former_address() {
     let before = balanced(&[("10.1.0.9", &["10.1.0.2", "10.1.0.3"]), former]);
     let after = network(&[("10.1.0.9", &["10.1.0.3"]), former]);
     let (_, stale) = before.next(&[&after], &[]);
-    assert_eq!(stale.udp, [IpAddr::from([10, 1, 0, 2])].into());
+    assert_eq!(
+        stale.udp,
+        [([10, 1, 0, 9].into(), [10, 1, 0, 2].into())].into()
+    );
     assert!(stale.all.is_empty());
 }
 
@@ -196,6 +200,8 @@ fn shares_and_targets(mut chains: Vec<String>) -> (Vec<String>, BTreeSet<String>
     let (shares, mut targets): (Vec<String>, BTreeSet<String>) = rules
         .map(|(share, backend)| (share.to_owned(), backend.to_owned()))
         .unzip();
+    let sources = String::from_iter(chains.extract_if(.., |chain| chain.starts_with("sources")));
+    targets.extend(sources.split([':', ';']).map(str::to_owned));
     targets.extend(chains);
     (shares, targets)
 }
@@ -219,7 +225,8 @@ fn scaling_gives_each_backend_the_same_share_as_a_fresh_start() {
             assert_eq!(changed, fresh, "{from:?} to {to:?}");
         }
     }
-    assert_eq!(balanced(states[2]).messages(&balanced(states[3])).len(), 2);
+    let more = balanced(&[("10.1.0.9", &[b, c, a, d])]);
+    assert_eq!(balanced(states[2]).messages(&more).len(), 2);
 }
 
 #[test]
@@ -233,6 +240,7 @@ fn ipv6_has_a_table_of_its_own() {
             HAIRPIN,
             "refuse: ip6 daddr fd00:1::a reject with tcp reset; ip6 daddr fd00:1::a reject",
             "services: ip6 daddr fd00:1::9 dnat to fd00:1::2",
+            "sources: ip6 saddr fd00:1::2 snat to fd00:1::9",
         ]
     );
 }
@@ -244,7 +252,7 @@ fn a_service_may_have_thousands_of_backends() {
         .collect();
     let backends: Vec<&str> = backends.iter().map(String::as_str).collect();
     let chains = after(&[(&[], &[("10.1.0.9", &backends)])]);
-    assert_eq!(chains[5].matches("dnat to").count(), 3000);
+    assert_eq!(chains[6].matches("dnat to").count(), 3000);
 }
 
 #[test]

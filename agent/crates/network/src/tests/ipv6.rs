@@ -202,6 +202,8 @@ fn an_ipv6_virtual_address_balances_between_its_backends() {
         let client = connected(&networks, &net, 4, &[]).await;
         let (_a, _b) = (a.serve("a", 80).await, b.serve("b", 80).await);
         let service = |backends: &[&str]| VirtualAddress {
+            senders: Vec::new(),
+            slots: Vec::new(),
             is_single: false,
             replicas: Vec::new(),
             direct_clients: Vec::new(),

@@ -50,6 +50,8 @@ fn a_restart_refills_the_tables_with_the_same_rules() {
         };
         networks.publish_ingress(&[shared]).await.unwrap();
         net.virtual_addresses = vec![VirtualAddress {
+            senders: Vec::new(),
+            slots: Vec::new(),
             service: "web".to_owned(),
             is_single: false,
             replicas: Vec::new(),

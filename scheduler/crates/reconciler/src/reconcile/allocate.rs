@@ -1,7 +1,7 @@
 //! Allocates container addresses and service virtual IPs.
 //!
 //! Clients cache addresses, nginx for as long as it runs. A service name therefore resolves to a
-//! [virtual IP](virtual_ip), and a container [reuses](reuse) the address of the container that it
+//! [virtual IP](virtual_ip) and to [slot addresses](slot_address), and a container [reuses](reuse) the address of the container that it
 //! replaces, or the [`lease`] for its name.
 //!
 //! Any other container gets the address after the last allocated one, so that it does not receive
@@ -16,6 +16,7 @@ pub mod lease;
 mod overlay;
 mod pool;
 pub mod reuse;
+mod slot_address;
 pub mod spare;
 pub mod subnet;
 pub mod virtual_ip;
@@ -32,6 +33,9 @@ use super::slot;
 use crate::state::{Change, Draft, State};
 pub use error::AllocationError;
 use pool::Pool;
+
+/// Higher slots have no slot address and no spare address: each one costs rules in every container on the network.
+const MAX_SLOT: u32 = 16;
 
 /// Allocates addresses for all tasks. Returns the tasks that have all their addresses; the others
 /// get a pending reason.

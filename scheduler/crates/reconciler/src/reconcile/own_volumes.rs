@@ -31,6 +31,13 @@ pub fn with_names<'a>(state: &State, spec: &'a ServiceSpec, task: &Task) -> Cow<
     })
 }
 
+/// Returns whether each replica of a service has data that the others lack.
+pub fn has_data_per_replica(state: &State, service: &Service) -> bool {
+    let mut tasks = state.service_tasks(&service.id);
+    !service.spec.volume_templates.is_empty()
+        || tasks.any(|task| super::data::keeps_anonymous_volumes(service, task))
+}
+
 /// Returns whether a container of the service has the volume, or will have it.
 pub fn is_used_by(state: &State, service: &Service, name: &str) -> bool {
     let mounts = |spec: &ServiceSpec| spec.container.named_volumes().any(|used| used == name);

@@ -233,8 +233,7 @@ fn switch_to_successor(draft: &mut Draft<'_>, network: &Network) {
         .collect();
     for service in services {
         let mut service = (*service).clone();
-        service.virtual_addresses.remove(&network.id);
-        service.virtual_addresses_ipv6.remove(&network.id);
+        service.keep_addresses_on(|id| *id != network.id);
         draft.push(Change::SetService(Arc::new(service)));
     }
     draft.push(Change::RemoveNetwork(network.id.clone()));

@@ -33,6 +33,7 @@ pub fn new_service(draft: &mut Draft<'_>, stack: &str, spec: &ServiceSpec, start
         anonymous_volumes: AnonymousVolumes::TakeOver,
         virtual_addresses: BTreeMap::new(),
         virtual_addresses_ipv6: BTreeMap::new(),
+        slot_addresses: BTreeMap::new(),
         spare_attachments: BTreeMap::new(),
         restart: None,
         rebalance: None,

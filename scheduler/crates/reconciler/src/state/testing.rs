@@ -99,6 +99,7 @@ pub fn service(name: &str) -> Service {
         anonymous_volumes: AnonymousVolumes::TakeOver,
         virtual_addresses: BTreeMap::new(),
         virtual_addresses_ipv6: BTreeMap::new(),
+        slot_addresses: BTreeMap::new(),
         spare_attachments: BTreeMap::new(),
         restart: None,
         rebalance: None,

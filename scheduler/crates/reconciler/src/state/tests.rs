@@ -88,6 +88,7 @@ fn service(number: u8, version: u64, replicas: u32, memory: u64) -> Arc<Service>
         anonymous_volumes: AnonymousVolumes::TakeOver,
         virtual_addresses: BTreeMap::new(),
         virtual_addresses_ipv6: BTreeMap::new(),
+        slot_addresses: BTreeMap::new(),
         spare_attachments: BTreeMap::new(),
         restart: None,
         rebalance: None,

@@ -9,6 +9,7 @@ use wharfie_model::id::ContainerId;
 use wharfie_model::service::{EndpointMode, ServiceSpec};
 use wharfie_model::stack::Stack;
 use wharfie_model::task::{HealthStatus, StopRequest, TaskState};
+use wharfie_model::virtual_address::VirtualAddress;
 
 use crate::control_plane::Command;
 use crate::control_plane::command::{DeployOptions, Reply, RunningContainers, Volumes};
@@ -16,6 +17,18 @@ use crate::control_plane::tests::world::{Fate, World, stack};
 
 fn networks(world: &World) -> impl Iterator<Item = &AssignedNetwork> {
     world.assignment.networks.iter()
+}
+
+fn virtual_addresses(world: &World) -> impl Iterator<Item = &VirtualAddress> {
+    networks(world).flat_map(|network| &network.virtual_addresses)
+}
+
+/// Returns the address under which other services see a container.
+fn seen(world: &World, container: &str) -> IpAddr {
+    let own = resolve_all(world, container)[0];
+    let mut sources = virtual_addresses(world).flat_map(VirtualAddress::sources);
+    let found = sources.find(|(sender, _)| *sender == own);
+    found.map_or(own, |(_, seen)| seen)
 }
 
 fn resolve_all(world: &World, name: &str) -> Vec<IpAddr> {
@@ -32,9 +45,9 @@ fn resolve(world: &World, name: &str) -> IpAddr {
 
 /// Returns the names and images of the running containers that an address routes to.
 fn reached(world: &World, address: IpAddr) -> String {
-    let mut all = networks(world).flat_map(|network| &network.virtual_addresses);
-    let found = all.find(|found| found.address == address);
-    let targets = found.map_or_else(|| vec![address], |found| found.backends.clone());
+    let mut all = virtual_addresses(world).flat_map(VirtualAddress::frontends);
+    let found = all.find(|(found, _)| *found == address);
+    let targets = found.map_or_else(|| vec![address], |(_, backends)| backends.into_owned());
     let state = world.plane.state();
     let mut containers: Vec<String> = (world.assignment.tasks.iter())
         .filter(|task| state.tasks[&task.id].status.state == TaskState::Running)
@@ -98,6 +111,38 @@ fn the_address_of_a_service_outlives_scaling() {
     up(&mut world, "web v1 x0");
     up(&mut world, "web v1");
     assert_eq!(reached(&world, kept), "shop-web-1 v1");
+}
+
+#[test]
+fn a_replica_is_seen_under_one_address_that_leads_back_to_it() {
+    let mut world = World::new();
+    up(&mut world, "web v1");
+    assert_eq!(seen(&world, "shop-web-1"), resolve(&world, "web"));
+    up(&mut world, "web v1 x3");
+    let addresses = |world: &World| [1, 2, 3].map(|slot| seen(world, &format!("shop-web-{slot}")));
+    let before = addresses(&world);
+    up(&mut world, "web v2 x3");
+    assert_eq!(addresses(&world), before);
+    assert_eq!(
+        before.map(|address| reached(&world, address)),
+        ["shop-web-1 v2", "shop-web-2 v2", "shop-web-3 v2"]
+    );
+    up(&mut world, "web v2 x2");
+    assert_eq!(reached(&world, before[2]), "shop-web-1 v2, shop-web-2 v2");
+    up(&mut world, "web v2");
+    assert_eq!(seen(&world, "shop-web-1"), resolve(&world, "web"));
+    assert_eq!(before.map(|it| reached(&world, it)), ["shop-web-1 v2"; 3]);
+}
+
+#[test]
+fn only_a_replica_without_data_of_its_own_passes_its_connections_on() {
+    for (volume, expected) in [("", "shop-db-1 v1"), ("volume data-{{.Task.Slot}}", "")] {
+        let mut world = World::new();
+        up(&mut world, &format!("db v1 x2 {volume}"));
+        let second = seen(&world, "shop-db-2");
+        world.crash("shop-db-2", 1);
+        assert_eq!(reached(&world, second), expected);
+    }
 }
 
 #[test]
@@ -248,7 +293,7 @@ fn replicas_with_volumes_have_the_same_addresses_after_down_and_up() {
         stack
     };
     let names = ["db", "shop-db-1", "shop-db-2", "shop-db-3"];
-    let addresses = |world: &World| names.map(|name| resolve_all(world, name));
+    let addresses = |world: &World| names.map(|name| (resolve_all(world, name), seen(world, name)));
     let db = "db v1 x3 volume data-{{.Task.Slot}}";
     deploy(&mut world, dual_stack(&format!("cache v1\n{db}")));
     let before = addresses(&world);

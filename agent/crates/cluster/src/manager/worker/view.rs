@@ -156,6 +156,7 @@ fn service(id: ServiceId, tasks: &[&AssignedTask]) -> Option<Service> {
         anonymous_volumes: AnonymousVolumes::default(),
         virtual_addresses: BTreeMap::new(),
         virtual_addresses_ipv6: BTreeMap::new(),
+        slot_addresses: BTreeMap::new(),
         spare_attachments: BTreeMap::new(),
         restart: None,
         rebalance: None,

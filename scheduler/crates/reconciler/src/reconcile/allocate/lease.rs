@@ -149,7 +149,7 @@ fn has_service_address(service: &Service, task: &Task, network: &NetworkId) -> b
         && !service.virtual_addresses.contains_key(network)
 }
 
-/// Records the virtual IPs of a service that is being removed.
+/// Records the virtual IPs and slot addresses of a service that is being removed.
 pub fn record_service(draft: &mut Draft<'_>, service: &Service) {
     let leases = of_service(draft, service);
     store_with_networks(draft, service, &leases);
@@ -161,7 +161,15 @@ fn of_service(draft: &Draft<'_>, service: &Service) -> Vec<Lease> {
         let ipv6 = service.virtual_addresses_ipv6.get(network).copied();
         new_lease(draft, holder, network, (*address, ipv6))
     };
-    service.virtual_addresses.iter().filter_map(lease).collect()
+    let of_slots = service.slot_addresses.iter().flat_map(|(network, slots)| {
+        slots.iter().filter_map(move |(slot, it)| {
+            let holder = LeaseHolder::Slot(service.full_name(), *slot);
+            new_lease(draft, holder, network, (it.address, it.ipv6))
+        })
+    });
+    of_slots
+        .chain(service.virtual_addresses.iter().filter_map(lease))
+        .collect()
 }
 
 fn new_lease(

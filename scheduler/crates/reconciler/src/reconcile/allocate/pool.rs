@@ -318,7 +318,9 @@ impl Used {
                     spare.insert(key, (service.id.clone(), slot));
                 }
             }
-            for (network, address) in service.all_virtual_addresses() {
+            for (network, address) in
+                (service.all_virtual_addresses()).chain(service.all_slot_addresses())
+            {
                 let key = (network.clone(), address);
                 allocated.insert(key, (service.id.clone(), VIRTUAL));
             }

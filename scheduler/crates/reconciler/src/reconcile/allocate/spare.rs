@@ -20,12 +20,10 @@ use wharfie_model::task::Task;
 
 use super::pool::Addresses;
 use super::reuse::predecessors;
-use super::{lease, requested_by};
+use super::{MAX_SLOT, lease, requested_by};
 use crate::reconcile::slot;
 use crate::state::{Change, Draft, State};
 
-/// Higher slots have no spare address: each one costs a rule in every container on the network.
-const MAX_SLOT: u32 = 16;
 /// Each update that overlaps an earlier one may need another address.
 const MAX_PER_SLOT: usize = 8;
 

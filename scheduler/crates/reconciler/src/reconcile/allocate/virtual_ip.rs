@@ -19,7 +19,7 @@ use wharfie_model::service::{EndpointMode, Service, ServiceMode};
 use wharfie_model::task::{Task, TaskState};
 
 use super::pool::{Addresses, Pool, VIRTUAL};
-use super::{AllocationError, lease, networks, requested_attachments};
+use super::{AllocationError, lease, networks, requested_attachments, slot_address};
 use crate::reconcile::slot;
 use crate::state::{Change, Draft, State};
 
@@ -43,9 +43,19 @@ pub(super) fn pass(draft: &mut Draft<'_>, pool: &mut Pool) {
     }
 }
 
-/// Allocates a service's missing virtual IPs. `networks` are the networks that it requests, in the
+/// Allocates a service's missing virtual IPs and slot addresses. `networks` are the networks that it requests, in the
 /// same order.
 pub(super) fn allocate(
+    draft: &mut Draft<'_>,
+    pool: &mut Pool,
+    service: &Service,
+    networks: &[Arc<Network>],
+) -> Result<(), AllocationError> {
+    allocate_missing(draft, pool, service, networks)?;
+    slot_address::allocate(draft, pool, &service.id, networks)
+}
+
+fn allocate_missing(
     draft: &mut Draft<'_>,
     pool: &mut Pool,
     service: &Service,
