@@ -9,11 +9,13 @@
 //! To add a program, add its row to `programs.rs`, its Compose file to `stacks/`, and its image to
 //! `images.sh`. With `--nocapture` or in a soak, each cell prints its steps and their promises.
 //!
-//! [`bystanders`] is a separate suite, for the containers next to such a program.
+//! There are two separate suites: [`bystanders`] for the containers next to such a program, and
+//! [`clusters`] for programs that consist of several services.
 
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 
 mod bystanders;
+mod clusters;
 mod judge;
 mod lab;
 mod plan;

@@ -167,7 +167,7 @@ impl Container {
         self.name.split_once("-server-")?.1.parse().ok()
     }
 
-    fn parse(line: &str) -> Self {
+    pub(crate) fn parse(line: &str) -> Self {
         let fields: Value = serde_json::from_str(line).unwrap();
         let field = |name: &str| fields[name].as_str().unwrap_or_default();
         let mut labels = field("Labels").split(',');

@@ -367,7 +367,7 @@ impl Trial<'_> {
     }
 }
 
-fn require(condition: bool, otherwise: impl FnOnce() -> String) -> Result<(), String> {
+pub(crate) fn require(condition: bool, otherwise: impl FnOnce() -> String) -> Result<(), String> {
     if condition { Ok(()) } else { Err(otherwise()) }
 }
 
@@ -376,7 +376,7 @@ fn wait<T>(what: &str, check: impl FnMut() -> Result<T, String>) -> Result<T, St
     wait_at_most(PATIENCE, what, check)
 }
 
-fn wait_at_most<T>(
+pub(crate) fn wait_at_most<T>(
     limit: Duration,
     what: &str,
     mut check: impl FnMut() -> Result<T, String>,

@@ -26,5 +26,5 @@ while :; do
     # A file instead of a pipe, which a process that outlives the timeout would keep open.
     if timeout 15 sh -c "$REQUEST" >/tmp/answer 2>&1; then outcome=ok; else outcome=failed; fi
     echo "$outcome $slot $(tr '\n' ' ' </tmp/answer)" >>/journal/requests
-    sleep 0.2
+    sleep "${PAUSE:-0.2}"
 done

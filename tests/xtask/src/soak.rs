@@ -55,6 +55,8 @@ enum Suite {
     Programs,
     /// Completed jobs, borrowed volumes and published ports during maintenance
     Bystanders,
+    /// RabbitMQ, Redis Sentinel, NATS, MongoDB and Traefik on three hosts
+    Clusters,
     /// Simulated clusters
     Simulation,
     /// Simulated failovers of a container with a lease
@@ -72,7 +74,7 @@ impl Suite {
             Self::ComposeFiles | Self::Container | Self::Leases | Self::Requests => 1,
             Self::Build | Self::Delivery | Self::Bystanders | Self::Fuzz => 2,
             Self::Compose | Self::Programs | Self::Storage | Self::Traffic => 3,
-            Self::Chaos | Self::Simulation => 5,
+            Self::Chaos | Self::Clusters | Self::Simulation => 5,
         }
     }
 
@@ -89,6 +91,7 @@ impl Suite {
             Self::Traffic => ("chaos", "traffic::visitors_are_answered"),
             Self::Programs => ("programs", "guarantees_hold"),
             Self::Bystanders => ("programs", "bystanders::are_left_alone"),
+            Self::Clusters => ("programs", "clusters::keep_their_data"),
             Self::Simulation => ("simulation", "all_invariants_hold_under_faults"),
             Self::Leases => (
                 "simulation",
@@ -244,7 +247,7 @@ fn run_test(
         .args(["sh", "-c", r#""$@"; exit $?"#, "sh"])
         .arg(test.get_program())
         .args(test.get_args())
-        .arg("--nocapture")
+        .args(["--nocapture", "--include-ignored"])
         .env("WHARFIE_SOAK_SEED", seed.to_string())
         .env_remove("WHARFIE_SOAK_SECONDS")
         .envs(seconds.map(|seconds| ("WHARFIE_SOAK_SECONDS", seconds.to_string())))
