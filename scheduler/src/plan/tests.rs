@@ -723,6 +723,7 @@ fn warns_if_two_versions_define_a_traefik_router_differently() {
         let (state, options) = (world.plane.state(), DeployOptions::default());
         let plan = deployment(state, file(words, router, rule), options, state.at).unwrap();
         let warnings = plan.services[0].warnings.concat();
+        assert_eq!(warnings.contains("answers 404"), words.contains("volume"));
         assert_eq!(
             warnings.contains("`traefik.http.routers.app`"),
             warns,

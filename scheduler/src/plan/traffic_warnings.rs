@@ -45,7 +45,8 @@ pub(super) fn mark_interruptions(plan: &mut Plan, before: &State, commanded: &St
                 how.interrupts = true;
                 how.reason = Some("its network is replaced".to_owned());
             }
-            if let Some(warning) = missing_queue(before).filter(|_| how.clients_wait) {
+            let refusal = || missing_queue(before).or_else(|| behind_traefik(row));
+            if let Some(warning) = how.clients_wait.then(refusal).flatten() {
                 how.clients_wait = false;
                 service.warnings.push(warning);
             }
@@ -63,6 +64,12 @@ fn missing_queue(state: &State) -> Option<String> {
              nfnetlink_queue and nft_queue there, and restart its agent"
         ))
     })
+}
+
+/// Traefik 3.7 drops a router as soon as none of its containers runs, so no connection reaches a queue.
+fn behind_traefik(service: &Service) -> Option<String> {
+    let warning = "Traefik answers 404 while no container runs; with `x-wharfie.ingress` instead of its labels, requests wait";
+    (!traefik_objects(&service.spec).is_empty()).then(|| warning.to_owned())
 }
 
 /// Warns about the ports and domains that a service passes on to another one. Their updates do not
