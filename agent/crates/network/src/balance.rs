@@ -85,6 +85,8 @@ pub(super) struct StaleTargets {
     pub(super) udp: BTreeSet<(IpAddr, IpAddr)>,
     /// Addresses that no container has, because the container exited or the address is virtual.
     pub(super) all: BTreeSet<IpAddr>,
+    /// The virtual addresses of the containers in the other two sets.
+    pub(super) moved: BTreeSet<IpAddr>,
 }
 
 impl StaleTargets {
@@ -95,12 +97,23 @@ impl StaleTargets {
             || self
                 .udp
                 .contains(&(flow.reply_destination.ip(), flow.source.ip()))
+            || self.has_needless_port(flow)
     }
 
     pub(super) fn is_gone(&self, flow: &Flow) -> bool {
         let has_translated_source = flow.source.ip() != flow.reply_destination.ip();
         self.all.contains(&flow.reply_source.ip())
             || has_translated_source && self.all.contains(&flow.source.ip())
+            || self.has_needless_port(flow)
+    }
+
+    /// While two containers send from one address and port, the kernel gives one of them another port. Peers that gossip
+    /// would keep that flow alive after the first container has left.
+    fn has_needless_port(&self, flow: &Flow) -> bool {
+        let ends = [flow.destination.ip(), flow.reply_destination.ip()];
+        flow.is_udp
+            && flow.source.port() != flow.reply_destination.port()
+            && ends.iter().any(|end| self.moved.contains(end))
     }
 }
 
@@ -148,13 +161,24 @@ impl Balanced {
             let left = before.iter().filter(move |target| !after.contains(target));
             left.map(|target| (*address, *target))
         });
+        let sources = sources(networks, own);
+        let renamed = (self.sources.iter())
+            .filter(|(sender, seen)| sources.get(sender).is_some_and(|now| now != *seen))
+            .map(|(sender, seen)| (*seen, *sender));
+        let udp: BTreeSet<_> = (withdrawn.chain(renamed))
+            .filter(|(_, target)| !gone.contains(target))
+            .collect();
+        let of_gone = gone.iter().filter_map(|it| self.sources.get(it));
         let stale = StaleTargets {
-            udp: withdrawn
-                .filter(|(_, target)| !gone.contains(target))
-                .collect(),
+            moved: (udp
+                .iter()
+                .map(|(address, _)| address)
+                .chain(of_gone)
+                .copied())
+            .collect(),
+            udp,
             all: gone.into_iter().chain(appeared).collect(),
         };
-        let sources = sources(networks, own);
         (
             Self {
                 services,

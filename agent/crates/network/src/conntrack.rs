@@ -74,6 +74,7 @@ pub(super) struct Flow {
     pub(super) reply_source: SocketAddr,
     /// The client's address as the container sees it.
     pub(super) reply_destination: SocketAddr,
+    pub(super) is_udp: bool,
 }
 
 /// Deletes stale entries in the calling thread's namespace. Errors are only logged, since the
@@ -307,6 +308,7 @@ fn read(body: &[u8]) -> Option<Entry> {
             destination: target(original)?,
             reply_source: source(reply)?,
             reply_destination: target(reply)?,
+            is_udp: find(find(original, TUPLE_PROTOCOL)?, PROTOCOL_NUMBER) == Some(&[UDP]),
         },
         original: original.to_vec(),
         id: find(attributes, ID)?.to_vec(),
@@ -379,6 +381,7 @@ pub(super) mod tests {
         let expected = Entry {
             family: 2,
             flow: Flow {
+                is_udp: true,
                 source: (client, 4000).into(),
                 destination: (host, 8053).into(),
                 reply_source: (container, 53).into(),

@@ -11,7 +11,7 @@ use wharfie_model::virtual_address::VirtualAddress;
 use wharfie_sys::nfnetlink::{open, transact};
 use wharfie_sys::nft_batch::SUBSYSTEM;
 
-use super::{Balanced, StaleTargets};
+use super::{Balanced, Flow, StaleTargets};
 
 type Services<'a> = &'a [(&'a str, &'a [&'a str])];
 
@@ -128,6 +128,7 @@ fn check_stale(balanced: &mut Balanced, running: &[u8], backends: &[u8], expecte
     let expected = StaleTargets {
         udp: (expected.0.iter().map(|it| (address(&9), address(it)))).collect(),
         all: addresses(expected.1),
+        moved: stale.moved.clone(),
     };
     assert_eq!(stale, expected, "{running:?} {backends:?}");
 }
@@ -157,6 +158,28 @@ fn udp_flows_leave_a_container_reachable_only_through_its_former_address() {
         [([10, 1, 0, 9].into(), [10, 1, 0, 2].into())].into()
     );
     assert!(stale.all.is_empty());
+}
+
+#[test]
+fn gossip_gets_its_port_back_after_a_peer_has_been_replaced() {
+    let before = balanced(&[("10.1.0.9", &["10.1.0.2"]), ("10.1.0.8", &["10.1.0.5"])]);
+    let after = network(&[("10.1.0.9", &["10.1.0.3"]), ("10.1.0.8", &["10.1.0.5"])]);
+    let (_, stale) = before.next(&[&after], &[]);
+    let is_deleted = |source: &str, seen: &str, is_udp| {
+        let own = "10.1.0.7:7946".parse().unwrap();
+        stale.is_gone(&Flow {
+            source: source.parse().unwrap(),
+            destination: own,
+            reply_source: own,
+            reply_destination: seen.parse().unwrap(),
+            is_udp,
+        })
+    };
+    assert!(is_deleted("10.1.0.2:7946", "10.1.0.9:7946", true));
+    assert!(is_deleted("10.1.0.3:7946", "10.1.0.9:50000", true));
+    assert!(!is_deleted("10.1.0.3:7946", "10.1.0.9:50000", false));
+    assert!(!is_deleted("10.1.0.3:7946", "10.1.0.9:7946", true));
+    assert!(!is_deleted("10.1.0.5:7946", "10.1.0.8:50000", true));
 }
 
 #[test]

@@ -60,6 +60,7 @@ fn copy_request(entry: &Entry) -> Vec<u8> {
         destination,
         reply_source,
         reply_destination,
+        ..
     } = entry.flow;
     let mut original = udp_tuple(source, destination);
     attribute(&mut original, TUPLE_ZONE, &zone(entry).to_be_bytes());
