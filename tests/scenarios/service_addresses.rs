@@ -341,7 +341,11 @@ fn the_address_of_a_service_works_like_that_of_its_container() {
         ("app", "wget -qO- http://app:81/", "page"),
         ("app", &format!("wget -qO- {url}"), "page"),
         ("client", "ping -c 1 -W 30 store", "1 packets received"),
-        ("client", &format!("nslookup {address}"), "shop_app."),
+        (
+            "client",
+            &format!("nslookup {address}"),
+            "shop-app-1.shop_default",
+        ),
         ("app", "nslookup $(hostname -i)", "shop-app-1.shop_default"),
     ] {
         host.exec("shop", service, line).says(expected);

@@ -15,7 +15,7 @@ use tokio::task::JoinHandle;
 use tracing::warn;
 use wharfie_model::assignment::AssignedNetwork;
 use wharfie_model::id::ContainerId;
-use wharfie_model::virtual_address::{AssignedSlotAddress, VirtualAddress};
+use wharfie_model::virtual_address::VirtualAddress;
 use wharfie_sys::companion::{self, Companion};
 use wharfie_sys::namespace::NetworkNamespace;
 use wharfie_sys::tasks;
@@ -76,14 +76,6 @@ impl NameServers {
                     .map(|service| VirtualAddress {
                         backends: Vec::new(),
                         direct_clients: Vec::new(),
-                        senders: Vec::new(),
-                        slots: (service.slots.iter())
-                            .map(|slot| AssignedSlotAddress {
-                                senders: Vec::new(),
-                                own_backends: None,
-                                ..*slot
-                            })
-                            .collect(),
                         ..service.clone()
                     })
                     .collect(),

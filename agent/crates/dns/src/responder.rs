@@ -132,9 +132,10 @@ fn records(
                 None => rotated(address_records(addresses), rotation),
             };
             // Most clients use the first address, and the virtual IP balances better than any order could.
-            for other in (addresses.iter()).filter(|it| !view.virtual_addresses.contains_key(it)) {
-                let slots = address_records(zones.slots(&view.networks, *other));
-                records.extend(rotated(slots, rotation));
+            let is_own = |service: &IpAddr| view.virtual_addresses.contains_key(service);
+            for address in addresses {
+                let sources = zones.sources(&view.networks, linked, *address, is_own);
+                records.extend(rotated(address_records(sources), rotation));
             }
             Lookup::Found(records)
         }

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use wharfie_model::assignment::{AssignedNetwork, TASKS_PREFIX};
 use wharfie_model::id::NetworkId;
+use wharfie_model::virtual_address::VirtualAddress;
 
 /// The zones of all networks on this host.
 #[derive(Debug, Default)]
@@ -24,8 +25,8 @@ struct Zone {
     reverse: HashMap<IpAddr, String>,
     /// The containers of each virtual IP that has several replicas.
     replicas: HashMap<IpAddr, Vec<IpAddr>>,
-    /// The slot addresses of those replicas.
-    slots: HashMap<IpAddr, Vec<IpAddr>>,
+    /// For a virtual IP or a container: the virtual IP of its service, and the other addresses that it is seen under.
+    sources: HashMap<IpAddr, (IpAddr, Vec<IpAddr>)>,
 }
 
 /// The result of a lookup in the zones of some networks.
@@ -75,10 +76,18 @@ impl Zones {
         (zones.find_map(|zone| zone.replicas.get(&address))).map_or(&[], Vec::as_slice)
     }
 
-    /// Returns the slot addresses that a name has in addition to a virtual IP.
-    pub(super) fn slots(&self, networks: &[NetworkId], address: IpAddr) -> &[IpAddr] {
+    /// Returns the source addresses that a name has besides this address, unless `is_own` accepts their service's virtual IP.
+    pub(super) fn sources(
+        &self,
+        networks: &[NetworkId],
+        name: &str,
+        address: IpAddr,
+        is_own: impl Fn(&IpAddr) -> bool,
+    ) -> &[IpAddr] {
         let mut zones = networks.iter().filter_map(|id| self.0.get(id));
-        (zones.find_map(|zone| zone.slots.get(&address))).map_or(&[], Vec::as_slice)
+        (zones.find_map(|zone| zone.sources.get(&address)))
+            .filter(|(service, _)| !is_own(service) && !lists_interfaces(name))
+            .map_or(&[], |(_, sources)| sources)
     }
 
     /// Looks up the name of an address on one of these networks.
@@ -111,21 +120,21 @@ impl Zone {
             };
             for address in addresses.iter().filter(is_only_one) {
                 let longest = reverse.entry(*address).or_default();
-                if name.len() > longest.len()
-                    && !is_short_id(name)
-                    && !name.starts_with(TASKS_PREFIX)
-                {
+                if name.len() > longest.len() && !lists_interfaces(name) {
                     longest.clone_from(name);
                 }
             }
         }
         reverse.retain(|_, name| !name.is_empty());
-        let mut slots: HashMap<IpAddr, Vec<IpAddr>> = HashMap::new();
+        let mut sources: HashMap<IpAddr, (IpAddr, Vec<IpAddr>)> = HashMap::new();
         for service in &network.virtual_addresses {
-            for slot in service.slots.iter().filter(|slot| slot.is_listed) {
-                slots.entry(service.address).or_default().push(slot.address);
-                let name = reverse.get(&service.address).cloned();
-                reverse.extend(name.map(|name| (slot.address, name)));
+            for (address, seen) in further_addresses(service) {
+                let (_, all) = sources
+                    .entry(address)
+                    .or_insert((service.address, Vec::new()));
+                all.push(seen);
+                let name = reverse.get(&address).cloned();
+                reverse.extend(name.map(|name| (seen, name)));
             }
         }
         Self {
@@ -136,13 +145,30 @@ impl Zone {
             names: network.names.clone(),
             fallback_names: network.fallback_names.clone(),
             reverse,
-            slots,
+            sources,
             replicas: (network.virtual_addresses.iter())
                 .filter(|service| !service.replicas.is_empty())
                 .map(|service| (service.address, service.replicas.clone()))
                 .collect(),
         }
     }
+}
+
+/// Pairs a virtual IP with its slot addresses, and then each container with its source address, if that leads to no other
+/// replica.
+fn further_addresses(service: &VirtualAddress) -> impl Iterator<Item = (IpAddr, IpAddr)> {
+    let listed = || service.slots.iter().filter(|slot| slot.is_listed);
+    let with_data = listed().filter(|slot| slot.own_backends.is_some());
+    let exclusive = (with_data.map(|slot| (&slot.senders, slot.address)))
+        .chain([(&service.senders, service.address)])
+        .flat_map(|(senders, seen)| senders.iter().map(move |own| (*own, seen)));
+    (listed().map(|slot| (service.address, slot.address)))
+        .chain(exclusive.filter(|(own, seen)| own != seen))
+}
+
+/// Returns whether a name stands for particular containers, and not for a service or a slot.
+fn lists_interfaces(name: &str) -> bool {
+    name.starts_with(TASKS_PREFIX) || name.split('.').next().is_some_and(is_short_id)
 }
 
 /// Returns whether a name is a short container ID. These also resolve, but are not useful to people

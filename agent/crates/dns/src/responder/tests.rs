@@ -105,6 +105,29 @@ fn the_slot_addresses_follow_the_virtual_ip_and_resolve_back() {
     );
 }
 
+#[test]
+fn the_name_of_an_only_replica_has_its_source_address_too() {
+    let mut networks = networks(&["front: web=10.1.1.254 shop-web-1=10.1.1.2 tasks.web=10.1.1.2"]);
+    networks[0].virtual_addresses = vec![VirtualAddress {
+        senders: vec![[10, 1, 1, 2].into()],
+        ..VirtualAddress::new("web", [10, 1, 1, 254].into(), Vec::new())
+    }];
+    let zones = Zones::new(&networks);
+    for (name, kind, expected) in [
+        ("shop-web-1.", RecordType::A, "10.1.1.2 2 10.1.1.254"),
+        ("tasks.web.", RecordType::A, "10.1.1.2"),
+        ("web.", RecordType::A, "10.1.1.254"),
+        (
+            "254.1.1.10.in-addr.arpa.",
+            RecordType::PTR,
+            "shop-web-1.shop_front.",
+        ),
+    ] {
+        let answer = respond(&query(name, kind), Transport::Udp, &zones, &front(), 1);
+        assert_eq!(show(answer), format!("No Error 2 {expected}"), "{name}");
+    }
+}
+
 /// Sends a query from a container on the network `front`.
 fn send(query: &[u8], rotation: usize) -> Reaction {
     let zones = Zones::new(&networks(SHOP));
