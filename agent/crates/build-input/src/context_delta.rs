@@ -38,18 +38,33 @@ const COPY: u8 = 1;
 /// Fails if a file cannot be read.
 pub fn index(bases: &Path) -> io::Result<DeltaBases> {
     let count = fs::read_dir(bases)?.count();
-    let paths = Vec::from_iter((0..count).map(|number| bases.join(number.to_string())));
-    let sizes = paths.iter().map(|path| Ok(fs::metadata(path)?.len()));
+    index_files(count as u64, &numbered(bases.to_owned()))
+}
+
+/// Opens the base with a number.
+pub type OpenBase = Box<dyn Fn(u64) -> io::Result<File>>;
+
+fn numbered(directory: PathBuf) -> OpenBase {
+    Box::new(move |number| File::open(directory.join(number.to_string())))
+}
+
+/// Like [`index`], for files in any place.
+///
+/// # Errors
+///
+/// Fails if a file cannot be read.
+pub fn index_files(count: u64, open: &OpenBase) -> io::Result<DeltaBases> {
+    let sizes = (0..count).map(|number| Ok(open(number)?.metadata()?.len()));
     let fitting = (sizes.sum::<io::Result<u64>>()? / TARGET_CHUNKS).next_power_of_two();
     let average = fitting.clamp(MIN_CHUNK_BYTES as u64, MAX_CHUNK_BYTES as u64) as usize;
-    let chunks_of = |path: &PathBuf| {
-        let chunks = StreamCDC::new(File::open(path)?, average / 4, average, average * 4);
+    let chunks_of = |number| {
+        let chunks = StreamCDC::new(open(number)?, average / 4, average, average * 4);
         let keys = chunks.map(|chunk| Ok(key(&chunk?.data)));
         keys.collect::<io::Result<Vec<_>>>()
     };
     Ok(DeltaBases {
         chunk_bytes: average,
-        files: paths.iter().map(chunks_of).collect::<io::Result<_>>()?,
+        files: (0..count).map(chunks_of).collect::<io::Result<_>>()?,
     })
 }
 
@@ -193,7 +208,7 @@ impl<W: Write> Write for Encoder<W> {
 /// Reads the bytes that a delta encodes.
 pub struct Decoder<R: Read> {
     delta: BufReader<zstd::Decoder<'static, BufReader<R>>>,
-    bases: PathBuf,
+    open_base: OpenBase,
     run: io::Cursor<Vec<u8>>,
 }
 
@@ -204,9 +219,18 @@ impl<R: Read> Decoder<R> {
     ///
     /// Fails if there is no memory for the decompression.
     pub fn new(delta: R, bases: PathBuf) -> io::Result<Self> {
+        Self::of_files(delta, numbered(bases))
+    }
+
+    /// Like [`Self::new`], for the files that [`index_files`] has read.
+    ///
+    /// # Errors
+    ///
+    /// Fails if there is no memory for the decompression.
+    pub fn of_files(delta: R, open_base: OpenBase) -> io::Result<Self> {
         Ok(Self {
             delta: BufReader::new(zstd::Decoder::new(delta)?),
-            bases,
+            open_base,
             run: io::Cursor::default(),
         })
     }
@@ -221,7 +245,7 @@ impl<R: Read> Decoder<R> {
             LITERAL => self.delta.read_exact(&mut run)?,
             COPY => {
                 let (base, offset, digest) = (self.number()?, self.number()?, self.bytes()?);
-                File::open(self.bases.join(base.to_string()))?.read_exact_at(&mut run, offset)?;
+                (self.open_base)(base)?.read_exact_at(&mut run, offset)?;
                 if blake3::hash(&run) != blake3::Hash::from_bytes(digest) {
                     return Err(damaged("a range does not match its digest"));
                 }
