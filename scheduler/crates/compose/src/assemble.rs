@@ -9,7 +9,7 @@ mod fetched;
 mod file_context;
 mod include;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
@@ -52,6 +52,8 @@ pub(super) struct Assembler<'a> {
     pub(super) interpolation: Interpolation,
     /// The number of ports in port ranges so far, for the limit of [`Checker::ports`].
     ports: usize,
+    /// See [`Checker::relative_sources`].
+    pub(super) relative_sources: BTreeSet<String>,
     /// The number of files read so far.
     file_count: usize,
     /// The services of files named in `extends`, as written.
@@ -96,6 +98,7 @@ impl<'a> Assembler<'a> {
             problems,
             interpolation: Interpolation::default(),
             ports: 0,
+            relative_sources: BTreeSet::new(),
             file_count: 0,
             extended_files: BTreeMap::new(),
             including: Vec::new(),
@@ -327,6 +330,7 @@ impl<'a> Assembler<'a> {
             has_templates: !self.steps.interpolate,
             path,
             ports: &mut self.ports,
+            relative_sources: &mut self.relative_sources,
         };
         checker.check(schema, node)
     }

@@ -3,6 +3,7 @@
 //! Both [`check`](mod@super::check), which walks the tree, and the expansions in
 //! [`short`](super::short) use it to report errors and to resolve paths.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use wharfie_syntax::diagnostic::Span;
@@ -24,6 +25,8 @@ pub(super) struct Checker<'a> {
     pub(super) path: Vec<PathSegment>,
     /// The number of ports in port ranges so far, in all files.
     pub(super) ports: &'a mut usize,
+    /// As in [`Project::relative_sources`](crate::Project::relative_sources).
+    pub(super) relative_sources: &'a mut BTreeSet<String>,
 }
 
 pub(super) enum PathSegment {

@@ -184,6 +184,7 @@ fn load_into(
     let mut model = assembler.assemble(documents, &scope);
     let variables = std::mem::take(&mut assembler.interpolation.variables);
     let included_environments = std::mem::take(&mut assembler.included_environments);
+    let relative_sources = std::mem::take(&mut assembler.relative_sources);
     let fetched = assembler.fetched_directories.clone();
     if assembler.is_incomplete {
         return None;
@@ -255,6 +256,7 @@ fn load_into(
         excluded_services: selection.excluded_services().map(str::to_owned).collect(),
         disabled: selection.disabled,
         run_to_completion: selection.run_to_completion,
+        relative_sources,
         profiles: selection.profiles,
         variables,
         environment,

@@ -43,6 +43,8 @@ pub struct Project {
     pub excluded_services: BTreeSet<String>,
     /// Services that another active service awaits with `service_completed_successfully`.
     pub run_to_completion: BTreeSet<String>,
+    /// The sources of the bind mounts that any of the files writes as a relative path, made absolute.
+    pub relative_sources: BTreeSet<String>,
     /// All profiles that the files mention.
     pub profiles: BTreeSet<String>,
     /// The variables that the files use.

@@ -346,6 +346,7 @@ pub fn read(path: &Path, text: &str) -> Result<(NodeSettings, Vec<Diagnostic>), 
             has_templates: false,
             path: Vec::new(),
             ports: &mut 0,
+            relative_sources: &mut Default::default(),
         };
         let checked = checker.check(&FILE, document);
         let mut reader = Reader {

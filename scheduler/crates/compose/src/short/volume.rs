@@ -127,7 +127,11 @@ fn finish(checker: &mut Checker<'_>, mut node: Node) -> Node {
             .and_then(|source| Some((source.as_str()?, source.span)))
         {
             Some((source, at)) => {
+                let is_relative = !source.starts_with(['/', '~']);
                 let source = checker.absolute(source);
+                if is_relative {
+                    checker.relative_sources.insert(source.clone());
+                }
                 node.set("source", Node::text(source, at));
             }
             None => {
