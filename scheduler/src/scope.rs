@@ -33,7 +33,6 @@ use wharfie_model::scope::{Grant, StackScope};
 use wharfie_model::service::Service;
 use wharfie_model::stack::Stack;
 
-pub use self::mounts::COPY_ROOT;
 use self::review::Review;
 use crate::state::{Change, State};
 

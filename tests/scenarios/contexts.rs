@@ -127,15 +127,18 @@ fn a_project_is_built_run_and_watched_from_afar() {
         "conf/mounted",
         "password",
         "src/synced",
-        "../outside/lost",
+        "../outside/beside",
     ] {
         laptop.write(name, name);
     }
     let said = "Using context prod (ssh://root@10.77.0.1)";
-    (laptop.run("wharfie up -d").succeeds().says(said))
-        .says("work/outside is outside the project directory");
-    let read = laptop.run("wharfie exec -T web cat /built /conf/mounted /run/secrets/password");
-    assert_eq!(read.succeeds().stdout, "built\nconf/mounted\npassword\n");
+    laptop.run("wharfie up -d").succeeds().says(said);
+    let read = laptop
+        .run("wharfie exec -T web cat /built /conf/mounted /outside/beside /run/secrets/password");
+    assert_eq!(
+        read.succeeds().stdout,
+        "built\nconf/mounted\n../outside/beside\npassword\n"
+    );
     laptop.run("wharfie logs").says("started").never_says(said);
 
     laptop.write("conf/mounted", "changed");

@@ -1,5 +1,6 @@
 //! Tests setting up and upgrading empty servers from a laptop, through a real sshd.
 
+mod project_files;
 mod servers;
 
 use std::time::Instant;
@@ -90,65 +91,6 @@ fn three_commands_lead_from_empty_servers_to_an_answering_domain() {
         .run(&format!("{docker} -H ssh://root@10.77.0.1 node ls"))
         .succeeds()
         .says("node2");
-}
-
-#[test]
-fn a_second_checkout_does_not_start_without_the_data_on_the_only_server() {
-    let servers = Servers::new(1);
-    servers
-        .run("wharfie cluster init root@10.77.0.1")
-        .succeeds();
-    let stack = STACK.replace("deploy: {replicas: 3}", "volumes: [./data:/data]");
-    servers.laptop().project("app", &stack);
-    let first = "cp /bin/busybox . && wharfie up -d && wharfie exec web /busybox touch /data/row";
-    servers.run(&format!("{first} && wharfie up -d")).succeeds();
-    let second =
-        "mkdir -p ../second/app && cp busybox compose.yaml ../second/app && cd ../second/app";
-    for command in [
-        "up -d",
-        "run --rm web /busybox true",
-        "down && wharfie up -d",
-    ] {
-        let refused = servers.run(&format!("{second} && wharfie {command}"));
-        refused.says("/app/data` on node node0");
-    }
-    servers
-        .run("wharfie up -d && wharfie exec web /busybox ls /data/row")
-        .succeeds();
-}
-
-#[test]
-fn files_that_only_the_laptop_has_are_sent_each_time_or_refused() {
-    let servers = Servers::new(1);
-    servers
-        .run("wharfie cluster init root@10.77.0.1")
-        .succeeds();
-    let stack = STACK.replace("deploy: {replicas: 3}", "volumes: [MOUNTS]");
-    servers.laptop().project("app", &stack);
-    let up = |mounts: &str, version: &str| {
-        // No server sees the mounts of this namespace.
-        servers.run(&format!(
-            "mkdir -p ../own/app && unshare --mount sh -ec 'mount -t tmpfs own ../own/app
-            sed \"s|MOUNTS|{mounts}|\" compose.yaml >../own/app/compose.yaml; cd ../own/app
-            cp /bin/busybox .; mkdir src; [ {version} = none ] || echo {version} >src/code
-            wharfie up -d; wharfie exec web /busybox cat /src/code'"
-        ))
-    };
-    for version in ["one", "one", "two"] {
-        let deployed = up("./src:/src", version).succeeds();
-        assert!(
-            deployed.stdout.ends_with(&format!("{version}\n")),
-            "{deployed}"
-        );
-    }
-    up("./src:/src:ro, ./src/uploads:/uploads", "three")
-        .fails_with(1)
-        .says("cannot be sent as a copy");
-    // Without files, the path is a directory of the node, and then stays one.
-    for version in ["none", "none"] {
-        up("./src:/src", version).says("can't open '/src/code'");
-    }
-    up("./src:/src", "four").says("the files on your machine are not used");
 }
 
 #[test]

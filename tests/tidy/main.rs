@@ -143,6 +143,7 @@ fn the_command_line_compiles_without_the_node() {
         "backup",
         "build-input",
         "image",
+        "project-files",
         "sys",
     ];
     let node: Vec<String> = (fs::read_dir(root().join("agent/crates")).unwrap())

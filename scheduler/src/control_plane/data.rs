@@ -10,6 +10,7 @@ use wharfie_model::copies::CopyKind;
 use wharfie_model::data::Data;
 use wharfie_model::id::NodeId;
 use wharfie_model::node::NodeStatus;
+use wharfie_model::stack_directory;
 use wharfie_model::task::Task;
 use wharfie_model::volume::Volume;
 
@@ -32,12 +33,17 @@ pub(super) fn discard(
 ) -> Result<Reply, CommandError> {
     let mut lost = loss::lost(draft.state());
     let known: Vec<String> = lost.iter().map(|data| data.name().to_owned()).collect();
-    lost.retain(|data| data.name() == name);
+    // A stack directory is one piece of data.
+    let is_meant = |other: &str| match stack_directory::split(name) {
+        Some((stack, "")) => stack_directory::contains(stack, other),
+        Some(_) | None => other == name,
+    };
+    lost.retain(|data| is_meant(data.name()));
     if lost.is_empty() {
         let recorded = draft.state().data.values().map(|record| &record.data);
         let is_unused = |data: &&Data| match data {
             Data::HostPath { stack, path } => {
-                path == name && host_paths::project_users(draft.state(), stack, path).is_empty()
+                is_meant(path) && host_paths::project_users(draft.state(), stack, name).is_empty()
             }
             // Such a record is removed once a container has taken over the volumes.
             Data::AnonymousVolumes { container, .. } => container == name,

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use wharfie_model::container::{
-    BindCopy, Mount, MountSource, NetworkAttachment, NetworkMode, PublishMode, PublishedPort,
+    Mount, MountSource, NetworkAttachment, NetworkMode, PublishMode, PublishedPort,
 };
 use wharfie_model::http_route::HttpRoute;
 use wharfie_model::image::ImagePin;
@@ -129,10 +129,7 @@ fn fields(spec: &ServiceSpec) -> BTreeMap<String, Field> {
             }
             "bind_copies" => {
                 for (path, copy) in &container.bind_copies {
-                    let content = match copy {
-                        BindCopy::Content { digest, .. } => digest.as_str(),
-                        BindCopy::TooLarge => "too large for other nodes",
-                    };
+                    let content = copy.digest().unwrap_or("too large for other nodes");
                     add(&format!("content of {path}"), content.into(), None);
                 }
             }

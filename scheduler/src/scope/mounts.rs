@@ -6,13 +6,10 @@ use wharfie_model::container::{
 use wharfie_model::content::current_name;
 use wharfie_model::content_template::is_template;
 use wharfie_model::scope::GrantKind;
+use wharfie_model::stack_directory::COPY_ROOT;
 
 use super::resources;
 use super::review::{Kind, Review};
-
-/// The source of a mount that has only its copy. A node prefers its own files to a copy, but nobody can create this
-/// directory.
-pub const COPY_ROOT: &str = "/proc/wharfie-copy/";
 
 pub(super) fn mount(review: &mut Review<'_>, container: &ContainerSpec, mount: &Mount) {
     let Mount {
@@ -94,7 +91,7 @@ pub(super) fn copy(
     }
     match copy {
         BindCopy::Content { config, digest: _ } => review.uses(Kind::Config, config),
-        BindCopy::TooLarge => {}
+        BindCopy::Sent { digest: _ } | BindCopy::TooLarge => {}
     }
 }
 

@@ -55,10 +55,12 @@ impl PendingEntry {
             if let Some(name) = name_of(&context.state(), &attempt.target) {
                 attempt.target = name;
             }
-            // A stack's definition is large, and has none of the fields that an entry shows.
+            // A stack's definition and its files are large, and have none of the fields that an entry shows.
             if !matches!(
                 endpoint,
-                Some(Endpoint::Stack(StackEndpoint::Deploy { .. }))
+                Some(Endpoint::Stack(
+                    StackEndpoint::Deploy { .. } | StackEndpoint::SendFiles { .. }
+                ))
             ) {
                 body = BodyCopy::of(request.body_mut());
             }

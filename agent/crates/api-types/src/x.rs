@@ -14,6 +14,7 @@ pub mod job;
 pub mod locked;
 pub mod node;
 pub mod overview;
+pub mod project_files;
 pub mod snapshot;
 pub mod source;
 pub mod stack;

@@ -28,6 +28,7 @@ pub(crate) mod operations;
 mod overview;
 mod plan;
 mod port_forward;
+mod project_files;
 mod pull_override;
 mod restored_workers;
 pub(crate) mod route;

@@ -17,10 +17,11 @@ use std::sync::Arc;
 use scheduler::reconcile::data::host_paths::{bind_mounts, overlaps};
 use wharfie_model::assignment::Assignment;
 use wharfie_model::container::{BindCopy, ContainerSpec};
+use wharfie_model::stack_directory;
 use wharfie_node::host::{OpError, Run};
-use wharfie_sys::durable;
 use wharfie_sys::host_paths::has_files;
 use wharfie_sys::tasks::blocking;
+use wharfie_sys::{durable, if_exists};
 
 /// Unpacks the copy of a path, unless the node has the path itself. Returns the copy's location.
 pub(super) async fn place(
@@ -96,8 +97,34 @@ pub(super) async fn differences(
     }
     match warnings.first() {
         Some(reason) if run.task.is_standalone => Err(OpError::new(reason.clone())),
-        Some(_) | None => Ok(warnings),
+        Some(_) | None => {
+            warnings.extend(other_versions(&run.task.spec).await?);
+            Ok(warnings)
+        }
     }
+}
+
+/// Returns warnings about the paths in a stack directory that have the files of another deployment, as after a rollback.
+async fn other_versions(spec: &ContainerSpec) -> io::Result<Vec<String>> {
+    let mut warnings = Vec::new();
+    for (path, copy) in &spec.bind_copies {
+        let (BindCopy::Sent { digest }, Some((stack, name))) = (copy, stack_directory::split(path))
+        else {
+            continue;
+        };
+        let file = Path::new(&stack_directory::of(stack)).join(stack_directory::DIGESTS);
+        let digests: BTreeMap<String, String> = match if_exists::found(tokio::fs::read(file).await)?
+        {
+            Some(bytes) => serde_json::from_slice(&bytes)?,
+            None => BTreeMap::new(),
+        };
+        if digests.get(name) != Some(digest) {
+            warnings.push(format!(
+                "{path} does not have the files of this version, and a rollback does not restore them: check out that version, and run `wharfie up`"
+            ));
+        }
+    }
+    Ok(warnings)
 }
 
 /// Returns whether a file or directory has the same names, contents and links as a copy. Owners and

@@ -306,8 +306,13 @@ impl Client {
         let Endpoint::Unix(_) = &self.endpoint else {
             return Ok(false);
         };
+        Ok(!self.has_scope().await?)
+    }
+
+    /// Returns whether the caller is limited to one stack, like the holder of a token.
+    pub async fn has_scope(&self) -> Result<bool, ApiError> {
         let response = self.fetch(Method::GET, "/_ping").await?;
-        Ok(!response.headers().contains_key(SCOPE_HEADER))
+        Ok(response.headers().contains_key(SCOPE_HEADER))
     }
 
     pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ApiError> {

@@ -1,10 +1,11 @@
 //! Requests a change to a stack, waits until it is done, and reports failures.
 
-pub mod bind_copy;
+mod bind_copy;
 mod failure_report;
 pub mod orphans;
 pub mod pending;
 pub mod prefetch;
+pub mod project_files;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
@@ -17,6 +18,8 @@ use wharfie_api_types::x::stack::{Accepted, PlanAnswer, ServicesRequest};
 use wharfie_client::{ApiError, Client};
 use wharfie_model::quantity::plural;
 use wharfie_model::rollout::RolloutPhase;
+use wharfie_model::stack::Stack;
+use wharfie_model::stack_directory;
 use wharfie_model::task::{DesiredState, TaskState};
 use wharfie_output as output;
 
@@ -157,8 +160,16 @@ impl ServiceAction {
                 .services
                 .iter()
                 .flat_map(|service| &service.copied_paths);
-            self.request.path_digests = bind_copy::digests(paths);
-            self.request.content_digests = context.content_digests(&names)?;
+            let paths = BTreeSet::from_iter(paths);
+            let own = paths
+                .iter()
+                .filter(|it| stack_directory::split(it).is_none());
+            let digest = |path: &&String| Some(((*path).clone(), bind_copy::digest(path)?));
+            self.request.path_digests = own.filter_map(digest).collect();
+            if let Some(project) = context.load_to_compare(&names)? {
+                (self.request.path_digests).extend(project_files::digests(&project, &paths));
+                self.request.content_digests = content_digests(project.stack);
+            }
         }
         let path = stack_path(&project, &format!("/{}", self.verb));
         let accepted = send_request(&client, Method::POST, &path, &self.request).await?;
@@ -274,6 +285,23 @@ impl ServiceAction {
         }
         Err(CliError::new(message).hint("Start it with `wharfie up -d`."))
     }
+}
+
+/// Returns the digest of the secrets and configs of each service that has some.
+fn content_digests(stack: Stack) -> BTreeMap<String, String> {
+    let secrets = stack.secrets.values();
+    let unknown = secrets.filter(|secret| secret.content.is_none() && !secret.external);
+    let unknown: BTreeSet<&String> = unknown.map(|secret| &secret.name).collect();
+    (stack.services.into_iter())
+        .filter(|(_, spec)| {
+            !spec
+                .container
+                .secret_names()
+                .any(|name| unknown.contains(name))
+        })
+        .filter(|(_, spec)| spec.pre_start_of.is_none() && !spec.content_digest.is_empty())
+        .map(|(name, spec)| (name, spec.content_digest))
+        .collect()
 }
 
 /// Returns the services that the command changes: services with containers that `run` did not

@@ -517,35 +517,19 @@ impl Context {
         self.load(selection, name_steps(), Warnings::Hidden)
     }
 
-    /// Returns the digest of the secrets and configs of each service that has some. There is nothing
-    /// to compare if they cannot be read: a running project does not need their files any more.
-    /// Commands are not run for this either.
-    pub(crate) fn content_digests(
+    /// Loads the project to compare it with the deployed one. There is nothing to compare if it cannot be read: a running
+    /// project does not need its files any more. The commands of secrets are not run for this either.
+    pub(crate) fn load_to_compare(
         &self,
         names: &ProjectNames,
-    ) -> Result<BTreeMap<String, String>, CliError> {
+    ) -> Result<Option<Project>, CliError> {
         // With `-p` alone, no Compose file is read.
         if names.services.is_empty() {
-            return Ok(BTreeMap::new());
+            return Ok(None);
         }
         let options =
             self.load_options(ServiceSelection::ALL, Steps::default(), Warnings::Hidden)?;
-        let Ok(project) = wharfie_compose::load(&options, &self.disk) else {
-            return Ok(BTreeMap::new());
-        };
-        let secrets = project.stack.secrets.values();
-        let unknown = secrets.filter(|secret| secret.content.is_none() && !secret.external);
-        let unknown: BTreeSet<&String> = unknown.map(|secret| &secret.name).collect();
-        Ok((project.stack.services.into_iter())
-            .filter(|(_, spec)| {
-                !spec
-                    .container
-                    .secret_names()
-                    .any(|name| unknown.contains(name))
-            })
-            .filter(|(_, spec)| spec.pre_start_of.is_none() && !spec.content_digest.is_empty())
-            .map(|(name, spec)| (name, spec.content_digest))
-            .collect())
+        Ok(wharfie_compose::load(&options, &self.disk).ok())
     }
 
     /// Fails if a path in a fetched project escapes that project.

@@ -256,16 +256,12 @@ impl ContainerSpec {
     /// Returns whether the content of a copied host path has changed. If `may_be_written`, writable
     /// paths are ignored, since they change all the time.
     pub fn has_changed_copy(&self, before: &Self, may_be_written: bool) -> bool {
-        let digest = |copy: &BindCopy| match copy {
-            BindCopy::Content { digest, .. } => Some(digest.clone()),
-            BindCopy::TooLarge => None,
-        };
         let has_changed = |mount: &Mount| {
             let MountSource::Bind { path, .. } = &mount.source else {
                 return false;
             };
-            let old = before.bind_copies.get(path).and_then(digest);
-            let new = self.bind_copies.get(path).and_then(digest);
+            let old = before.bind_copies.get(path).and_then(BindCopy::digest);
+            let new = self.bind_copies.get(path).and_then(BindCopy::digest);
             (mount.read_only || !may_be_written)
                 && old.zip(new).is_some_and(|(old, new)| old != new)
         };
@@ -282,7 +278,7 @@ impl ContainerSpec {
     pub fn config_names(&self) -> impl Iterator<Item = &String> {
         let copies = self.bind_copies.values().filter_map(|copy| match copy {
             BindCopy::Content { config, .. } => Some(config),
-            BindCopy::TooLarge => None,
+            BindCopy::Sent { .. } | BindCopy::TooLarge => None,
         });
         self.configs.iter().map(|grant| &grant.source).chain(copies)
     }
@@ -465,7 +461,7 @@ pub enum HostAddress {
     Gateway,
 }
 
-/// The content of a host path below the project's directory, at the time of the deployment.
+/// The content of a mounted path of the project, at the time of the deployment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
@@ -475,8 +471,19 @@ pub enum BindCopy {
         config: String,
         digest: String,
     },
+    /// The client has sent the files to the [stack directory](super::stack_directory).
+    Sent { digest: String },
     /// The path is too large to copy, so it stays on its node.
     TooLarge,
+}
+
+impl BindCopy {
+    pub fn digest(&self) -> Option<&str> {
+        match self {
+            Self::Content { digest, .. } | Self::Sent { digest } => Some(digest),
+            Self::TooLarge => None,
+        }
+    }
 }
 
 /// A mount of the container.

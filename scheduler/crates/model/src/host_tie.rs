@@ -9,6 +9,7 @@ use std::path::Path;
 
 use super::container::{ContainerSpec, HostAddress, MountSource, NamespaceMode, NetworkMode};
 use super::service::{Placement, ServiceMode, ServiceSpec};
+use super::stack_directory::COPY_ROOT;
 
 /// The constraint of a service that needs the engine's socket. Only a manager's socket shows the containers of all nodes.
 const ON_MANAGER: &str = "node.role==manager";
@@ -72,7 +73,7 @@ impl PathKind {
         let is_inside = |trees: &[&str]| trees.iter().any(|tree| path.starts_with(tree));
         if is_among(&ENGINE_SOCKETS) {
             Self::EngineSocket
-        } else if is_inside(&COMMON_TREES) {
+        } else if is_inside(&COMMON_TREES) || is_inside(&[COPY_ROOT]) {
             Self::Common
         } else if is_inside(&["/run/media"]) {
             // Desktops mount removable disks there.
@@ -247,6 +248,7 @@ mod tests {
             ("/dev/dri", Some("uses the device /dev/dri")),
             ("/dev/net/tun", None),
             ("/etc/localtime", None),
+            ("/proc/wharfie-copy/nginx.conf", None),
             ("//var/run/docker.sock", None),
             ("/run/wharfie/wharfie.sock", None),
             ("/etc/nginx", None),

@@ -75,6 +75,7 @@ pub mod sorted_json;
 pub mod source;
 pub mod source_ranges;
 pub mod stack;
+pub mod stack_directory;
 pub mod survey;
 pub mod task;
 pub mod task_history;

@@ -9,6 +9,7 @@ use wharfie_model::id::NodeId;
 use wharfie_model::node::{Availability, Node, NodeStatus, Role};
 use wharfie_model::node_health::{AfterRestore, DiskPressure, DiskProblem, Handover};
 use wharfie_model::service::AnonymousVolumes;
+use wharfie_model::stack_directory;
 use wharfie_model::task::{Task, TaskState, TaskStatus};
 use wharfie_model::task_report::{FormerPath, Report};
 use wharfie_model::volume::VolumeSpec;
@@ -21,7 +22,9 @@ use crate::control_plane::command::{
 use crate::control_plane::restore::{NewHost, restore};
 use crate::control_plane::tests::world::{rollback_of, stack};
 use crate::reconcile::data::survey::{HostPathError, Survey, paths_of};
-use crate::reconcile::data::{awaited, host_paths, loss, one_off_node, unmet_constraints};
+use crate::reconcile::data::{
+    awaited, host_paths, loss, one_off_node, stack_directories, unmet_constraints,
+};
 use crate::reconcile::joined::joined_containers;
 use crate::reconcile::slot;
 use crate::reconcile::volume_copies::left_behind;
@@ -974,6 +977,34 @@ fn removing_a_node_names_its_data_and_its_containers_wait_until_it_is_discarded(
         run(&mut fleet, discard()).unwrap();
         assert_eq!(fleet.serving("db"), "1:v2", "{kind}");
     }
+}
+
+#[test]
+fn a_stack_directory_is_one_piece_of_data_on_the_node_that_got_the_files() {
+    let mut fleet = Fleet::new("n1\nn2\nn3");
+    let top = stack_directory::of("shop");
+    let services = format!("db v1 writes {top}/project/db\nweb v1 x2 reads {top}/project/site");
+    let command = surveyed(&fleet, "shop", "", &services, &format!("n2:{top}"));
+    let Command::Deploy {
+        mut stack,
+        mut options,
+    } = command
+    else {
+        panic!("not a deployment");
+    };
+    stack.written_paths.insert(top.clone());
+    let survey = options.host_paths.as_mut().unwrap();
+    survey.paths = paths_of(&fleet.state, &stack);
+    let (sent, survey) = (stack.clone(), survey.clone());
+    run(&mut fleet, Command::Deploy { stack, options }).unwrap();
+    assert_eq!(fleet.shown(), "n1: | n2: db.1 web.1 web.2 | n3:");
+
+    fleet.down("n2");
+    remove_node(&mut fleet, "n2", Force::Yes).unwrap();
+    let refusal = stack_directories::node(&fleet.state, &sent, &survey).unwrap_err();
+    assert!(refusal.to_string().ends_with("lost with node n2"));
+    discard(&mut fleet, &top).unwrap();
+    assert_eq!(loss::lost(&fleet.state).len(), 0);
 }
 
 /// Found by the simulation.

@@ -1,6 +1,6 @@
 //! The endpoints that Docker lacks: `/x/` and the files of the web UI. [`described_endpoints`] explains the notation.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use scheduler::control_plane::command::{ClusterUpdate, NodeUpdate};
 use scheduler::drain::DrainStatus;
@@ -27,6 +27,9 @@ use wharfie_api_types::x::ingress::{IngressRequests, IngressStatus, RouteRequest
 use wharfie_api_types::x::job::{JobRequested, JobSummary};
 use wharfie_api_types::x::node::{NodeRemoved, NodeView, TaskView};
 use wharfie_api_types::x::overview::OverviewChange;
+use wharfie_api_types::x::project_files::{
+    CompareAnswer, CompareRequest, Comparison, ProjectListing, SkippedFiles,
+};
 use wharfie_api_types::x::snapshot::{
     DataRollback, DataRollbackRequest, RepositoryView, RestoreRequest, RestoreStep, RestoredVolume,
     TakeRequest, Taken,
@@ -101,6 +104,18 @@ described_endpoints! {
         Run { name } = POST "/x/stacks/{name}/run",
             state: Lookup, node: Receiver, token: Deny, session: Deny, peer: Deny,
             request: Json<RunRequest>, response: Json<RunCreated>;
+        /// Lists the paths in the stack directory that containers have used.
+        UsedPaths { name } = GET "/x/stacks/{name}/used-paths",
+            state: Response, node: Manager, token: Deny, session: Deny, peer: Deny,
+            request: Empty, response: Json<BTreeSet<String>>;
+        /// Compares a project's files with the stack directory.
+        PlanFiles { name } = POST "/x/stacks/{name}/plan/files",
+            state: Lookup, node: Manager, token: Deny, session: Deny, peer: Deny,
+            request: Json<CompareRequest>, response: Json<CompareAnswer>;
+        /// Updates the stack directory on the `node` that the comparison has named. The body is a line of JSON and a delta.
+        SendFiles { name } = PUT "/x/stacks/{name}/files",
+            state: Lookup, node: Manager, token: Deny, session: Deny, peer: Deny,
+            query: [node], request: Archive, response: Json<SkippedFiles>;
         /// Runs a scheduled service now.
         RunJob { name, service } = POST "/x/stacks/{name}/jobs/{service}",
             state: Lookup, node: Receiver, token: Deny, session: Change, peer: Deny,
@@ -545,6 +560,14 @@ described_endpoints! {
         Paths = POST "/x/host/paths",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,
             request: Json<Vec<String>>, response: Json<Listing>;
+        /// Compares a project's files with the stack directory on this host.
+        CompareFiles { name } = POST "/x/host/stacks/{name}/plan/files",
+            state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,
+            request: Json<ProjectListing>, response: Json<Comparison>;
+        /// Updates the stack directory on this host.
+        ReceiveFiles { name } = POST "/x/host/stacks/{name}/files",
+            state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,
+            request: Archive, response: Json<SkippedFiles>;
         /// Lists the replicas whose anonymous volumes this host has.
         AnonymousVolumes = GET "/x/host/anonymous-volumes",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,

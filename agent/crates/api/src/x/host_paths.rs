@@ -26,6 +26,7 @@ use wharfie_model::id::NodeId;
 use wharfie_model::node::NodeState;
 use wharfie_model::service::{ServiceMode, ServiceSpec};
 use wharfie_model::stack::Stack;
+use wharfie_model::stack_directory;
 use wharfie_sys::host_paths::contents;
 use wharfie_sys::tasks;
 
@@ -257,7 +258,11 @@ pub(super) fn drop_needless_copies(state: &State, stack: &mut Stack, survey: &Su
             // Containers that use the path run on a node that has the files.
             let is_only_host = state.nodes.len() <= 1 && !survey.is_remote;
             let stays_with_files = is_only_host || written.contains(path);
-            *copy != BindCopy::TooLarge && (!stays_with_files || survey.holders(path).is_empty())
+            match copy {
+                BindCopy::Content { .. } => !stays_with_files || survey.holders(path).is_empty(),
+                BindCopy::Sent { .. } => true,
+                BindCopy::TooLarge => false,
+            }
         });
         needed.extend(container.config_names().cloned());
     }
@@ -335,7 +340,10 @@ fn warning(
         ));
     }
     let known = known_location(state, stack, path, survey);
+    // The record of a stack directory decides, and other nodes have only old copies.
+    let is_sent = stack_directory::contains(&stack.name, path);
     if let Some(Location::Node(home)) = &known
+        && !is_sent
         && *home != survey.origin
         && holders.contains(&survey.origin)
     {
@@ -346,6 +354,7 @@ fn warning(
     }
     let is_new = !matches!(known, Some(Location::Node(_)));
     if known.is_none()
+        && !is_sent
         && holders.contains(&survey.origin)
         && let Some(other) = holders.iter().find(|node| **node != survey.origin)
     {

@@ -6,7 +6,7 @@ use super::stack_actions::{self, Action};
 use super::volumes::snapshots;
 use super::{
     backups, build, delivery, deploy, former, history, host_paths, images, ingress, jobs, overview,
-    plan, run, volumes, watch,
+    plan, project_files, run, volumes, watch,
 };
 use crate::Context;
 use crate::docker::{container_details, events, prune};
@@ -38,6 +38,9 @@ pub(crate) async fn stack(
         E::Deployments { name } => plan::deployments(&context, name),
         E::Down { name } => stack_actions::down(&context, request, name).await,
         E::Run { name } => run::run(&context, request, name).await,
+        E::UsedPaths { name } => Ok(project_files::used(&context, name)),
+        E::PlanFiles { name } => project_files::compare(&context, request, name).await,
+        E::SendFiles { name } => project_files::upload(&context, request, name).await,
         E::RunJob { name, service } => jobs::run(&context, name, service).await,
         E::FormerContainers { name } => former::list(&context, name).await,
         E::FormerLogs { name, node, id } => former::logs(&context, request, name, node, id).await,
@@ -134,6 +137,8 @@ pub(crate) async fn host(
         E::StackActivity { name } => Ok(watch::host_activity(context, name)),
         E::Errors => Ok(Json(stuck_removal::on_host(&context))),
         E::Paths => host_paths::on_host(request).await,
+        E::CompareFiles { name } => project_files::compare_on_host(&context, request, name).await,
+        E::ReceiveFiles { name } => project_files::receive_on_host(&context, request.take_body(), name).await,
         E::AnonymousVolumes => volumes::adoption::on_host(&context).await,
         E::Storage => super::shared_storage::on_host(&context, request).await,
         E::FormerContainers { name } => former::host_list(&context, name).await,

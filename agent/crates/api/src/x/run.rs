@@ -14,7 +14,7 @@ use scheduler::control_plane::command::{Command, Dependencies, DeployOptions, Re
 use scheduler::control_plane::host_binding::bind_ports;
 use scheduler::reconcile::data::host_paths::{BindMount, copies, home, replica_mounts};
 use scheduler::reconcile::data::survey::{Survey, check_one_off, paths_of};
-use scheduler::reconcile::data::{devices, joined_by_one_off, one_off_node};
+use scheduler::reconcile::data::{devices, joined_by_one_off, one_off_node, stack_directories};
 use scheduler::state::State;
 use wharfie_api_types::x::stack::{Accepted, RunCreated, RunRequest};
 use wharfie_model::cluster::Secret;
@@ -23,12 +23,13 @@ use wharfie_model::dependency::shared_with;
 use wharfie_model::id::NodeId;
 use wharfie_model::service::ServiceSpec;
 use wharfie_model::stack::Stack;
+use wharfie_model::stack_directory;
 
 use super::deploy::{Prepared, check_name, user_of};
 use super::image_resolution::Resolution;
 use super::pull_override::FilePolicies;
 use super::restored_workers::wait_for_restored_workers;
-use super::{host_paths, image_resolution, login};
+use super::{host_paths, image_resolution, login, project_files};
 use crate::Context;
 use crate::docker::lifecycle::wait_for_state;
 use crate::endpoint::body::Json;
@@ -176,7 +177,11 @@ fn choose_node(
 ) -> Result<NodeId, EngineError> {
     let (state, stack) = (context.state(), &body.stack.name);
     let node = one_off_node(&state, stack, &body.spec, &context.node);
-    let node = devices::one_off_node(&state, &body.stack, &body.spec, survey, node);
+    let mut node = devices::one_off_node(&state, &body.stack, &body.spec, survey, node);
+    // Before the first `up`, only the survey knows where the client has sent its files.
+    if stack_directories::is_mounted_by(stack, &body.spec) {
+        node = project_files::node(&state, &body.stack, survey)?;
+    }
     let is_only_here = |mount: &BindMount| {
         let is_data = home(&state, stack, &mount.path) == Some(&node);
         let is_here = survey.has_files(&context.node, &mount.path);
@@ -189,7 +194,8 @@ fn choose_node(
             && copies(&state, stack, &mount.path).is_none()
             && !survey.has_files(&node, &mount.path)
     };
-    let mut mounts = replica_mounts(stack, &body.spec, 1).into_iter();
+    let mounts = replica_mounts(stack, &body.spec, 1).into_iter();
+    let mut mounts = mounts.filter(|mount| !stack_directory::contains(stack, &mount.path));
     let Some(mount) = mounts.find(|mount| is_only_here(mount) || is_new_output(mount)) else {
         return Ok(node);
     };

@@ -9,7 +9,6 @@ use scheduler::control_plane::command::{Command, Dependents, Reply, RunningConta
 use scheduler::plan;
 use scheduler::state::State;
 use wharfie_api_types::x::stack::{Accepted, DownRequest, PlanAnswer, ServicesRequest};
-use wharfie_model::container::BindCopy;
 use wharfie_model::task::{Task, TaskState};
 use wharfie_runtime::spec::parse_signal;
 
@@ -113,7 +112,7 @@ fn outdated_copies(state: &State, stack: &str, request: &ServicesRequest) -> Vec
     });
     let outdated = copies.filter(|(_, path, copy)| {
         let current = request.path_digests.get(*path);
-        matches!(copy, BindCopy::Content { digest, .. } if current.is_some_and(|current| current != digest))
+        (current.zip(copy.digest())).is_some_and(|(current, deployed)| current != deployed)
     });
     outdated
         .map(|(service, path, _)| {

@@ -34,7 +34,9 @@ pub(crate) struct Args {
     /// Suppress the build output
     #[arg(long)]
     quiet_build: bool,
-    /// Assume "yes" as answer to all prompts: recreate volumes whose options have changed, which deletes their data
+    #[command(flatten)]
+    copy_data: up::CopyData,
+    /// Assume "yes" as answer to all prompts: recreate volumes whose options have changed, which deletes their data, and imply --copy-data
     #[arg(short, long = "yes")]
     yes: bool,
     /// Services to create [default: all]
@@ -54,6 +56,7 @@ impl Args {
             build: self.build,
             no_build: self.no_build,
             quiet_build: self.quiet_build,
+            copy_data: self.copy_data,
             yes: self.yes,
             services: self.services,
             ..up::Args::default()

@@ -301,9 +301,14 @@ fn print_reclaimed(bytes: u64) {
 
 /// Prompts for confirmation, which only `y` gives. Returns `None` if standard input is at EOF.
 pub(super) fn ask(question: &str) -> Option<bool> {
-    output::result(format!(
+    confirm(&format!(
         "{question}\nAre you sure you want to continue? [y/N] "
-    ));
+    ))
+}
+
+/// Like [`ask`], with the whole prompt.
+pub(super) fn confirm(prompt: &str) -> Option<bool> {
+    output::result(prompt);
     let mut answer = String::new();
     let read = io::stdin().lock().read_line(&mut answer).ok();
     read.filter(|bytes| *bytes > 0)?;

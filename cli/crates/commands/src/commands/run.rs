@@ -28,12 +28,13 @@ use wharfie_output as output;
 use wharfie_output::terminal;
 
 use super::CommandResult;
-use super::up::{self, Pull};
+use super::up::{self, CopyData, Pull};
 use crate::args::NameAndCommand;
 use crate::build::services::{BuildPolicy, build_for};
 use crate::converge;
 use crate::converge::{Convergence, stack_path};
 use crate::deploy;
+use crate::deploy::project_files;
 use crate::error::{CliError, INTERRUPTED};
 use crate::exec_session;
 use crate::exec_session::{
@@ -136,6 +137,8 @@ pub(crate) struct Args {
     #[arg(long)]
     quiet_build: bool,
     #[command(flatten)]
+    copy_data: CopyData,
+    #[command(flatten)]
     target: NameAndCommand<0>,
 }
 
@@ -148,7 +151,6 @@ impl Args {
         if self.no_deps {
             self.add_volumes_of_dependencies(context, &mut project)?;
         }
-        deploy::bind_copy::attach(&mut project.stack);
         let Some(service) = project.stack.services.get(&self.target.name) else {
             return Err(CliError::new(format!(
                 "no such service: {}",
@@ -166,11 +168,13 @@ impl Args {
             return self.preview(context, &conditions).await;
         }
         let client = context.node().await?;
-        deploy::bind_copy::warn_about_unsent(&client, &project.stack);
         let policy = BuildPolicy::of_flags(self.build, false);
         let built = build_for(context, &client, &project, policy, self.quiet_build).await?;
         if built.contains(&self.target.name) {
             Arc::make_mut(&mut spec.container).pull_policy = PullPolicy::Missing;
+        }
+        if let Some(files) = project_files::attach_to_run(&client, &mut project, &mut spec).await? {
+            (files.send(&client, |data| self.copy_data.decide(data))).await?;
         }
         let before = converge::status(&client, &project.name).await?;
         context

@@ -24,12 +24,14 @@ use wharfie_model::service::{AnonymousVolumes, DependencyCondition, ServiceMode}
 use wharfie_model::stack::Stack;
 use wharfie_output as output;
 
+pub(super) use self::copy_data::CopyData;
 use super::watcher::Watcher;
 use super::{CommandResult, pull};
 use crate::build::services::{BuildPolicy, build_for, unbuilt};
 use crate::converge;
 use crate::converge::{Convergence, Goal, Wait, stack_path};
 use crate::deploy;
+use crate::deploy::project_files;
 use crate::error::CliError;
 use crate::operation;
 use crate::plan;
@@ -39,6 +41,7 @@ use crate::unclean_stops::FailedHook;
 
 mod attached;
 mod changed_volumes;
+mod copy_data;
 mod urls;
 
 /// Create and start containers
@@ -136,7 +139,9 @@ pub(crate) struct Args {
     /// Apply a plan saved by `plan --out`, if the stack has not changed since
     #[arg(long, value_name = "FILE", conflicts_with_all = ["services", "scale", "force_recreate", "no_recreate", "no_deps", "pull", "renew_anon_volumes", "always_recreate_deps", "build", "watch"])]
     pub(super) plan_file: Option<PathBuf>,
-    /// Assume "yes" as answer to all prompts: recreate volumes whose options have changed, which deletes their data
+    #[command(flatten)]
+    pub(super) copy_data: CopyData,
+    /// Assume "yes" as answer to all prompts: recreate volumes whose options have changed, which deletes their data, and imply --copy-data
     #[arg(short, long = "yes")]
     pub(super) yes: bool,
     /// Services to start [default: all]
@@ -317,6 +322,10 @@ impl Args {
                 "{service}: its image will be built first, and may change as a result. `wharfie plan --build` builds it and shows the outcome."
             ));
         }
+        let files = project_files::attach(client.as_ref(), &mut project).await?;
+        if let Some((client, files)) = client.as_ref().zip(files) {
+            files.preview(client).await?;
+        }
         // A plan always describes `up -d`.
         let options = DeployOptions {
             rerun: Vec::new(),
@@ -357,6 +366,9 @@ impl Args {
         request.options.start = self.start();
         request.options.grace_seconds = self.timeout;
         let client = context.node().await?;
+        if let Some(files) = project_files::of_plan(context, &client, &request).await? {
+            files.send(&client, |data| self.copies_data(data)).await?;
+        }
         let options = &request.options;
         let scope = options
             .dependencies
@@ -383,11 +395,12 @@ impl Args {
             return self.planned(context, file).await;
         }
         let selection = ServiceSelection::new(&self.services, dependencies(self.no_deps));
-        let project = context.load_for_up(selection)?;
+        let mut project = context.load_for_up(selection)?;
         self.check_service_names(context, &project.stack)?;
         let client = context.node().await?;
         let policy = BuildPolicy::of_flags(self.build, self.no_build);
         let built = build_for(context, &client, &project, policy, self.quiet_build).await?;
+        let files = project_files::attach(Some(&client), &mut project).await?;
         let options = self.options(context, &project);
         let scope: Vec<String> = options
             .dependencies
@@ -410,7 +423,9 @@ impl Args {
             )
             .await?;
         }
-        deploy::bind_copy::warn_about_unsent(&client, &project.stack);
+        if let Some(files) = files {
+            files.send(&client, |data| self.copies_data(data)).await?;
+        }
         let mut before = converge::status(&client, &project.name).await?;
         context
             .stops
@@ -480,8 +495,11 @@ impl Args {
         }
     }
 
-    fn request(&self, mut stack: Stack, options: DeployOptions) -> DeployRequest {
-        deploy::bind_copy::attach(&mut stack);
+    fn copies_data(&self, data: &str) -> Result<bool, CliError> {
+        self.copy_data.or_yes(self.yes).decide(data)
+    }
+
+    fn request(&self, stack: Stack, options: DeployOptions) -> DeployRequest {
         let images = images(&stack);
         DeployRequest {
             registry_auth: credentials::for_images(images.iter().map(String::as_str)),

@@ -26,15 +26,47 @@ const MAX_TOTAL_BYTES: u64 = 8 << 20;
 /// Overhead per entry: the header, and on average half a block of padding.
 const ENTRY_BYTES: u64 = 768;
 
+/// The copies of one deployment, by the source of their mounts.
+#[derive(Default)]
+pub(super) struct Copies {
+    copies: BTreeMap<String, BindCopy>,
+    configs: BTreeMap<String, ContentSpec>,
+    total_bytes: u64,
+}
+
+impl Copies {
+    /// Returns the copy of a path of this machine, for the mounts with this source.
+    pub(super) fn add(&mut self, stack: &str, path: &str, source: &str) -> io::Result<BindCopy> {
+        if let Some(copy) = self.copies.get(source) {
+            return Ok(copy.clone());
+        }
+        let packed = pack(Path::new(path))?.filter(|packed| {
+            self.total_bytes += packed.content.len() as u64;
+            self.total_bytes <= MAX_TOTAL_BYTES
+        });
+        let copy = packed.map_or(BindCopy::TooLarge, |Packed { content, digest }| {
+            let spec = config(stack, source, content);
+            let config = spec.name.clone();
+            self.configs.insert(config.clone(), spec);
+            BindCopy::Content { config, digest }
+        });
+        self.copies.insert(source.to_owned(), copy.clone());
+        Ok(copy)
+    }
+
+    pub(super) fn into_configs(self) -> BTreeMap<String, ContentSpec> {
+        self.configs
+    }
+}
+
 /// Adds copies of the mounted paths under the project directory. An unreadable path gets no copy,
 /// and its node reports the error.
-pub fn attach(stack: &mut Stack) {
+pub(super) fn attach(stack: &mut Stack) {
     let project = Path::new(&stack.working_dir);
     if stack.working_dir.is_empty() {
         return;
     }
-    let mut copies: BTreeMap<String, BindCopy> = BTreeMap::new();
-    let mut total = 0;
+    let mut copies = Copies::default();
     for service in stack.services.values_mut() {
         let mounts = service.container.mounts.iter();
         let paths = mounts.filter_map(|mount| match &mount.source {
@@ -47,46 +79,25 @@ pub fn attach(stack: &mut Stack) {
             .filter(|path| Path::new(path).starts_with(project))
             .collect();
         for path in paths {
-            if !copies.contains_key(&path) {
-                // The node creates an empty directory for data.
-                if fs::read_dir(&path).is_ok_and(|mut entries| entries.next().is_none()) {
-                    continue;
-                }
-                let Ok(packed) = pack(Path::new(&path)) else {
-                    continue;
-                };
-                let packed = packed.filter(|packed| {
-                    total += packed.content.len() as u64;
-                    total <= MAX_TOTAL_BYTES
-                });
-                let copy = match packed {
-                    Some(packed) => {
-                        let config = config(&stack.name, &path, packed.content);
-                        let name = config.name.clone();
-                        stack.configs.insert(name.clone(), config);
-                        BindCopy::Content {
-                            config: name,
-                            digest: packed.digest,
-                        }
-                    }
-                    None => BindCopy::TooLarge,
-                };
-                copies.insert(path.clone(), copy);
+            // The node creates an empty directory for data.
+            if fs::read_dir(&path).is_ok_and(|mut entries| entries.next().is_none()) {
+                continue;
             }
-            if let Some(copy) = copies.get(&path) {
+            if let Ok(copy) = copies.add(&stack.name, &path, &path) {
                 let container = Arc::make_mut(&mut service.container);
-                container.bind_copies.insert(path, copy.clone());
+                container.bind_copies.insert(path, copy);
             }
         }
     }
+    stack.configs.extend(copies.into_configs());
 }
 
 /// Warns about mounts of the user's own files that a remote cluster does not get.
-pub fn warn_about_unsent(client: &Client, stack: &Stack) {
+pub(super) fn warn_about_unsent(client: &Client, stack: &Stack, project: &Path) {
     if matches!(client.endpoint(), Endpoint::Unix(_)) {
         return;
     }
-    let (project, home) = (Path::new(&stack.working_dir), std::env::home_dir());
+    let home = std::env::home_dir();
     let mounts = (stack.services.values()).flat_map(|service| {
         let mounts = service.container.mounts.iter();
         mounts.filter(|mount| !service.container.is_shared_bind(mount))
@@ -112,18 +123,11 @@ fn is_beside(path: &Path, project: &Path, home: Option<&Path>) -> bool {
     !path.starts_with(project) && places.any(|place| path.starts_with(place))
 }
 
-/// Returns the digests that copies of these paths would have now, skipping paths that are missing
-/// or unreadable on this host.
-pub(crate) fn digests<'a>(paths: impl Iterator<Item = &'a String>) -> BTreeMap<String, String> {
-    let digest = |path: &String| {
-        // A path that has grown too large differs from every copy.
-        let packed = pack(Path::new(path)).ok()?;
-        Some((
-            path.clone(),
-            packed.map_or_else(String::new, |packed| packed.digest),
-        ))
-    };
-    paths.filter_map(digest).collect()
+/// Returns the digest that the copy of a path would have now, unless the path is missing or unreadable on this host.
+pub(super) fn digest(path: &str) -> Option<String> {
+    // A path that has grown too large differs from every copy.
+    let packed = pack(Path::new(path)).ok()?;
+    Some(packed.map_or_else(String::new, |packed| packed.digest))
 }
 
 fn config(stack: &str, path: &str, content: Vec<u8>) -> ContentSpec {
@@ -138,8 +142,8 @@ fn config(stack: &str, path: &str, content: Vec<u8>) -> ContentSpec {
 
 struct Packed {
     content: Vec<u8>,
-    /// Digest of names, owners, modes and contents. Times are excluded, so that a fresh checkout is
-    /// not a change.
+    /// Digest of names, contents and who may read them. Times and the owners of public files are excluded, so that
+    /// another checkout is not a change.
     digest: String,
 }
 
@@ -218,8 +222,12 @@ impl Packer {
             self.digest.update((part.len() as u64).to_le_bytes());
             self.digest.update(part);
         }
-        for number in [metadata.mode(), metadata.uid(), metadata.gid()] {
-            self.digest.update(number.to_le_bytes());
+        // Nobody can write to a copy, and the permissions of a link have no effect.
+        let mode = metadata.mode() & !if metadata.is_symlink() { 0o777 } else { 0o222 };
+        self.digest.update(mode.to_le_bytes());
+        if mode & 0o777 != (mode & 0o007) * 0o111 {
+            self.digest.update(metadata.uid().to_le_bytes());
+            self.digest.update(metadata.gid().to_le_bytes());
         }
     }
 }

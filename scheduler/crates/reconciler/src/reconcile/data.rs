@@ -31,6 +31,7 @@ pub mod records;
 pub mod set_aside;
 pub mod shared;
 pub mod sharing;
+pub mod stack_directories;
 pub mod standalone;
 pub mod survey;
 

@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use scheduler::scope::COPY_ROOT;
 use wharfie_model::container::{BindCopy, ContainerSpec, MountSource};
 use wharfie_model::content::BIND_LABEL;
 use wharfie_model::scope::{GrantKind, StackScope};
 use wharfie_model::sha256::Sha256;
 use wharfie_model::stack::Stack;
+use wharfie_model::stack_directory::COPY_ROOT;
 
 /// Moves the read-only mounts that have a copy. A granted path stays a path of the host.
 pub(in crate::x) fn detach(scope: &StackScope, stack: &mut Stack) {

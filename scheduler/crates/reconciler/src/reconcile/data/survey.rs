@@ -23,6 +23,7 @@ use wharfie_model::id::NodeId;
 use wharfie_model::node::Node;
 use wharfie_model::service::ServiceSpec;
 use wharfie_model::stack::Stack;
+use wharfie_model::stack_directory;
 pub use wharfie_model::survey::{Listing, Survey};
 use wharfie_model::task::Task;
 
@@ -30,7 +31,7 @@ use super::host_paths::{
     StackMounts, bind_mounts, copies, current_mounts, data, has_writer, overlaps, possible_mounts,
     recorded, users,
 };
-use super::{devices, records};
+use super::{devices, records, stack_directories};
 use crate::reconcile::place;
 use crate::state::specs::spec_of;
 use crate::state::{Draft, State};
@@ -77,7 +78,9 @@ pub fn paths_of(state: &State, stack: &Stack) -> BTreeSet<String> {
     let mounts = services.flat_map(|service| possible_mounts(&stack.name, service));
     let own = recorded(state)
         .filter(|(owner, _, copies)| *owner == stack.name || copies.any(CopyKind::is_unused));
+    let directory = stack.written_paths.get(&stack_directory::of(&stack.name));
     (mounts.map(|mount| mount.path))
+        .chain(directory.cloned())
         .chain(own.map(|(_, path, _)| path.to_owned()))
         .chain(devices::paths(state, stack).map(str::to_owned))
         .chain(host_devices.map(str::to_owned))
@@ -168,6 +171,9 @@ pub fn record(
 ) -> Result<(), HostPathError> {
     let survey = survey.map(|survey| without_outdated(draft.state(), &stack.name, survey));
     let survey = survey.as_ref();
+    if let Some(survey) = survey {
+        stack_directories::record(draft, stack, survey);
+    }
     let mut paths = BTreeSet::new();
     let (mut checked, mut written) = (BTreeSet::new(), BTreeSet::new());
     for service in draft.state().stack_services(&stack.name) {
@@ -259,6 +265,24 @@ pub fn check_one_off(
         }
     }
     Ok(())
+}
+
+/// Checks the paths in a stack's directory before a client sends files there, which would hide that the data is gone or
+/// elsewhere.
+///
+/// # Errors
+///
+/// Returns [`HostPathError`] if a service would not see its data.
+pub fn check_before_upload(
+    state: &State,
+    stack: &Stack,
+    survey: &Survey,
+) -> Result<(), HostPathError> {
+    let mounts = (stack.services.values()).flat_map(|spec| current_mounts(&stack.name, spec));
+    std::iter::once(stack_directory::of(&stack.name))
+        .chain(mounts.map(|mount| mount.path))
+        .filter(|path| stack_directory::contains(&stack.name, path))
+        .try_for_each(|path| check(state, stack, &path, true, survey))
 }
 
 /// Checks a path. Users can see the files on their own host, and may reset them as with Docker
@@ -439,7 +463,11 @@ fn former_paths<'a>(
     path: &str,
 ) -> impl Iterator<Item = (&'a str, &'a NodeId)> {
     let relative = Path::new(path).strip_prefix(&stack.working_dir).ok();
-    let relative = relative.filter(|_| !stack.working_dir.is_empty());
+    let beside_project = || {
+        let (_, name) = stack_directory::split(path)?;
+        Some(Path::new(name.split_once('/')?.1))
+    };
+    let relative = (relative.filter(|_| !stack.working_dir.is_empty())).or_else(beside_project);
     unmounted(state, stack).filter(move |(former, ..)| {
         relative.is_some_and(|relative| Path::new(former).ends_with(relative))
     })
