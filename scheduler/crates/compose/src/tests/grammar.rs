@@ -240,6 +240,7 @@ fn checked(text: &str) -> Option<Node> {
     let document = document::parse(text, file, &mut problems)?.nodes.pop()?;
     let mut ports = 0;
     let mut checker = Checker {
+        relative_sources: &mut Default::default(),
         ports: &mut ports,
         problems: &mut problems,
         paths: Paths::Absolute(Path::new("/shop")),

@@ -71,6 +71,7 @@ fn tree(text: &str) -> Node {
     let number = problems.add_source(Path::new("/compose.yaml"), text);
     let mut documents = document::parse(text, number, &mut problems).unwrap().nodes;
     let mut checker = Checker {
+        relative_sources: &mut Default::default(),
         problems: &mut problems,
         paths: Paths::Absolute(Path::new("/")),
         home: None,
