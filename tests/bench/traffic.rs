@@ -98,7 +98,7 @@ fn lose_worker(results: &mut Results, way: &str) {
     );
     let manager = cluster.host(0);
     manager.compose("app", &file, "up -d --wait").succeeds();
-    let resolve = "nslookup -type=a web | awk '/^Address/ {last = $2} END {printf last}'";
+    let resolve = "nslookup -type=a web | awk '/^Name/ {n = 1} n && /^Address/ {printf $2; exit}'";
     let service = manager.exec("app", "client", resolve).succeeds().stdout + ":80";
     let (outside, inside) = (cluster.switch().pid(), cluster.pid_of(0, "app-client-1"));
     let (pid, address) = match way {

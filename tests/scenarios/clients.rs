@@ -190,15 +190,15 @@ fn a_container_sees_the_address_of_a_client_that_connects_through_another_host()
     });
     assert_eq!(answers, ["10.77.0.254", "10.77.0.254"]);
 
-    // A neighbor on the network reaches the container directly, over both address families.
-    let own =
-        &cluster.host(0).inspect("app-neighbour-1")["NetworkSettings"]["Networks"]["app_front"];
-    for (kind, field) in [("a", "IPAddress"), ("aaaa", "GlobalIPv6Address")] {
-        let line = format!(
-            "timeout 10 nc $(nslookup -type={kind} who | awk '/^Address/ {{a=$2}} END {{print a}}') 80 </dev/null"
-        );
-        let said = cluster.host(0).exec("app", "neighbour", &line).stdout;
-        assert_eq!(Some(said.trim()), own[field].as_str());
+    // A neighbor on the network is seen under the address of its name, in both address families.
+    for kind in ["a", "aaaa"] {
+        let resolve = |name| {
+            format!("nslookup -type={kind} {name} | awk '/^Address/ {{a=$2}} END {{print a}}'")
+        };
+        let output = |service, line: &str| cluster.host(0).exec("app", service, line).stdout;
+        let line = format!("timeout 10 nc $({}) 80 </dev/null", resolve("who"));
+        let own = output("who", &resolve("neighbour"));
+        assert_eq!(output("neighbour", &line).trim(), own.trim());
     }
 
     // Losing one ingress host does not affect the others.

@@ -310,7 +310,8 @@ fn one_address_balances_over_the_healthy_containers_of_a_service() {
             "nslookup -type=a web. | grep -c '^Address: '",
         )
         .stdout;
-    assert_eq!(addresses.trim(), "1");
+    // The virtual IP, and a slot address for each replica.
+    assert_eq!(addresses.trim(), "4");
     let seen = || -> BTreeSet<String> {
         let ran = host.exec(
             "app",

@@ -160,8 +160,11 @@ fn ask_by_name(load: &mut Load, host: &Host, clients: usize) {
         "client",
         "nslookup -type=a web. | sed -n 's/^Address: //p'",
     );
-    let address = format!("{}:80", found.succeeds().stdout.trim());
-    load.ask_from(client.expect("it runs"), &address, clients);
+    // The virtual IP comes first. A proxy also uses the slot addresses, for which the second one stands.
+    let found = found.succeeds().stdout;
+    for (address, clients) in found.lines().zip([clients, 1]) {
+        load.ask_from(client.expect("it runs"), &format!("{address}:80"), clients);
+    }
 }
 
 /// Makes changes under load, and counts the requests that each change loses.

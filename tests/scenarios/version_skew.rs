@@ -105,7 +105,7 @@ networks: {{old: , new: }}"
         let found = host.exec(
             "app",
             "client",
-            "nslookup -type=a web. | sed -n 's/^Address: //p'",
+            "nslookup -type=a web. | sed -n 's/^Address: //p' | head -n 1",
         );
         found.succeeds().stdout.trim().to_owned()
     };

@@ -130,7 +130,7 @@ pub(super) const CHOICES: &[Choice] = &[
         look: OnHost(
             "wharfie exec -T NAME-other nslookup -type=a NAME | awk '/^Name/ {n=1} n && /^Address/' | sort -u | wc -l",
         ),
-        outcomes: &[("vip", Shows("1")), ("dnsrr", Shows("2"))],
+        outcomes: &[("vip", Shows("3")), ("dnsrr", Shows("2"))],
         ..PLAIN
     },
 ];
