@@ -65,7 +65,7 @@ fn configuration_follows_the_project_and_data_is_copied_once() {
     let rolled_back = servers.run("wharfie rollback").succeeds();
     rolled_back.says("project/app.ini does not have the files of this version");
     // What the program has written stays visible when the mount becomes read-only.
-    let again = "wharfie down && sed -i 's|:/data,|:/data:ro,|' compose.yaml && echo one >data/db && wharfie up -d";
+    let again = "wharfie down && sed -i 's|:/data,|:/data:ro,|' compose.yaml && echo development >data/db && wharfie up -d";
     servers.run(again).succeeds();
     sees(&servers, "two two own one two two");
 

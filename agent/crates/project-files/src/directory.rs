@@ -56,6 +56,7 @@ pub fn compare(directory: &Path, listing: &ProjectListing) -> Result<Comparison,
         bases: bases.map_err(Error::of("read the files in", directory))?,
         deleted: changes.deleted,
         new_paths: changes.new_paths,
+        written: changes.record.written,
         skipped: changes.skipped,
     })
 }
@@ -163,6 +164,15 @@ fn apply(
     for step in &changes.steps {
         let link = || incoming.join("link");
         let prepared = staged.get(step.name).cloned().unwrap_or_else(link);
+        // A container that mounts the file itself would go on writing to the replaced one, and lose that.
+        let is_mounted = |path: &String| Path::new(path) == step.name.as_path();
+        if step.replaces_file
+            && step.needs_content()
+            && header.listing.written.iter().any(is_mounted)
+        {
+            tree.overwrite(step.name.as_path(), step.entry, &prepared, step.inherits)?;
+            continue;
+        }
         tree.put(step.name.as_path(), step.entry, &prepared, step.inherits)?;
     }
     for name in &changes.deleted {

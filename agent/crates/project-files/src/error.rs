@@ -18,7 +18,7 @@ pub enum Error {
     #[error("cannot send {}, which is neither a file nor a directory", .0.display())]
     Special(PathBuf),
     #[error(
-        "cannot send {}, whose path has a symbolic link inside another mounted directory: mount the link's target instead",
+        "cannot send {}, which a symbolic link connects with another mounted path: mount the link's target instead",
         .0.display()
     )]
     Linked(PathBuf),

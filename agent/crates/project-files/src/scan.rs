@@ -83,6 +83,9 @@ impl Scan {
             match scan.path_of(name.as_ref()) {
                 Some(expected) if expected == canonical => {}
                 Some(_) => return Err(Error::Linked(path.clone())),
+                None if scan.has_alias(mounts, name, &canonical) => {
+                    return Err(Error::Linked(path.clone()));
+                }
                 None => {
                     walk(name.as_ref(), &canonical, &mut found)?;
                     scan.roots.insert(name.into(), canonical);
@@ -185,6 +188,20 @@ impl Scan {
             send(&path, *size, &mut delta)?;
         }
         (delta.finish().and_then(|mut output| output.flush())).map_err(Error::Transfer)
+    }
+
+    /// Returns whether a link gives the same written files a second name, under which the node would have a separate copy.
+    fn has_alias(&self, mounts: &Mounts, name: &str, canonical: &Path) -> bool {
+        let is_written = |name: &Path| {
+            mounts
+                .written
+                .iter()
+                .any(|it| Path::new(it).starts_with(name))
+        };
+        self.roots.iter().any(|(root, path)| {
+            (path.starts_with(canonical) || canonical.starts_with(path))
+                && (is_written(root) || is_written(name.as_ref()))
+        })
     }
 
     fn classify(&mut self, mounts: &Mounts, found: Vec<Found>) -> Result<(), Error> {

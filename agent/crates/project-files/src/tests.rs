@@ -34,13 +34,16 @@ impl Machines {
         fs::read_to_string(self.node(name)).ok()
     }
 
-    fn scan(&self) -> Scan {
+    fn mounts(&self) -> Mounts {
         let paths = ["conf", "site"].map(|name| (format!("project/{name}"), self.laptop(name)));
-        let mounts = Mounts {
+        Mounts {
             paths: paths.into(),
             written: ["project/conf".to_owned()].into(),
-        };
-        Scan::new(&mounts).unwrap()
+        }
+    }
+
+    fn scan(&self) -> Scan {
+        Scan::new(&self.mounts()).unwrap()
     }
 
     /// Agrees to copy all data that the node would take.
@@ -115,6 +118,31 @@ fn an_edit_arrives_unless_the_program_has_changed_that_file_too() {
     assert_eq!(again.skipped, expected);
     write(machines.laptop("conf/both"), "own");
     assert_eq!(machines.send().conflicts, []);
+}
+
+#[test]
+fn a_mounted_file_keeps_its_inode_and_an_undone_edit_is_reported() {
+    let machines = Machines::new();
+    write(machines.laptop("conf"), "first");
+    machines.send();
+    let mounted = machines.0.path().join("mounted");
+    fs::hard_link(machines.node("conf"), &mounted).unwrap();
+    write(machines.laptop("conf"), "two");
+    assert_eq!(machines.send(), SkippedFiles::default());
+    assert_eq!(fs::read_to_string(&mounted).unwrap(), "two");
+    write(mounted, "first");
+    assert_eq!(machines.send().conflicts, names(&["conf"]));
+}
+
+#[test]
+fn a_second_name_for_written_files_is_refused() {
+    let machines = Machines::new();
+    write(machines.laptop("conf/a"), "one");
+    symlink("conf", machines.laptop("site")).unwrap();
+    assert!(matches!(
+        Scan::new(&machines.mounts()),
+        Err(Error::Linked(_))
+    ));
 }
 
 #[test]

@@ -95,6 +95,8 @@ pub struct Comparison {
     pub deleted: Vec<FileName>,
     /// The written paths that have no data yet.
     pub new_paths: BTreeSet<String>,
+    /// The paths that any earlier listing had as written. They may hold data, however they are mounted now.
+    pub written: BTreeSet<String>,
     pub skipped: SkippedFiles,
 }
 

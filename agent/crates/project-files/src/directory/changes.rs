@@ -52,6 +52,11 @@ impl<'a> Changes<'a> {
             skipped: SkippedFiles::default(),
             record: record.clone(),
         };
+        for written in &record.written {
+            if tree.occupancy(written.as_ref())? == Occupancy::Missing {
+                changes.record.written.remove(written);
+            }
+        }
         let mut empty = BTreeSet::new();
         for mounted in listing.digests.keys() {
             let occupancy = tree.occupancy(mounted.as_ref())?;
@@ -62,6 +67,7 @@ impl<'a> Changes<'a> {
             changes.add_listed(tree, name, entry, empty.contains(name.as_path()))?;
         }
         changes.add_unlisted(tree, listing)?;
+        changes.record.written.extend(listing.written.clone());
         changes.record.digests.extend(listing.digests.clone());
         Ok(changes)
     }
@@ -93,7 +99,14 @@ impl<'a> Changes<'a> {
         is_empty_mount: bool,
     ) -> Result<(), Error> {
         let sent = self.record.files.get(name);
-        if !sent.is_some_and(|sent| sent.is_current(entry)) {
+        if sent.is_some_and(|sent| sent.is_current(entry)) {
+            // A program that saves its settings when it stops undoes the edit.
+            if let Some(replaced) = self.record.replaced.get(name)
+                && tree.look(name.as_path())? == OnNode::Has(replaced.clone())
+            {
+                self.skipped.conflicts.push(name.clone());
+            }
+        } else {
             let on_node = tree.look(name.as_path())?;
             let inherits = match decide::of_listed(entry, sent, &on_node) {
                 // The node has created it for an earlier container.
@@ -109,6 +122,10 @@ impl<'a> Changes<'a> {
                     return Ok(());
                 }
             };
+            let replaced = (sent.map(|sent| sent.content.clone()))
+                .filter(|old| *old != entry.content && entry.role == EntryRole::Configuration);
+            self.record.replaced.remove(name);
+            (self.record.replaced).extend(replaced.map(|old| (name.clone(), old)));
             self.steps.extend(inherits.map(|inherits| Step {
                 name,
                 entry,

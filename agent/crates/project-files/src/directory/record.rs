@@ -8,6 +8,7 @@ use std::path::Path;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use wharfie_api_types::x::build::FileName;
+use wharfie_api_types::x::project_files::EntryContent;
 use wharfie_model::stack_directory::DIGESTS;
 use wharfie_sys::{durable, if_exists};
 
@@ -19,6 +20,10 @@ const SENT: &str = "sent.json";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Record {
     pub(super) files: BTreeMap<FileName, Sent>,
+    /// The version before the last edit of each configuration file.
+    pub(super) replaced: BTreeMap<FileName, EntryContent>,
+    /// The paths to which a service could write at any time since they were created.
+    pub(super) written: BTreeSet<String>,
     /// The written paths whose data the user has copied or declined.
     pub(super) decided: BTreeSet<String>,
     /// The written paths that may have only a part of their data, because of a crash.

@@ -138,6 +138,27 @@ impl Tree {
         put().map_err(self.error("write", name))
     }
 
+    /// Like [`Self::put`] for a regular file, which keeps its inode.
+    pub(super) fn overwrite(
+        &self,
+        name: &Path,
+        entry: &ProjectEntry,
+        prepared: &Path,
+        inherits: Inherits,
+    ) -> Result<(), Error> {
+        let overwrite = || -> io::Result<()> {
+            let old = self.open_file(name)?;
+            let mut file = File::options().write(true).open(descriptor_path(&old))?;
+            let length = io::copy(&mut File::open(prepared)?, &mut file)?;
+            file.set_len(length)?;
+            if inherits != Inherits::OwnerAndMode {
+                file.set_permissions(Permissions::from_mode(entry.mode & 0o777))?;
+            }
+            file.sync_all()
+        };
+        overwrite().map_err(self.error("write", name))
+    }
+
     /// Deletes a file, or a directory that is empty.
     pub(super) fn delete(&self, name: &Path) -> Result<(), Error> {
         let deleted = self.locate(name).and_then(|(_parent, path)| {

@@ -117,6 +117,7 @@ async fn relocate(
     for service in stack.services.values_mut() {
         sources.replace(service)?;
     }
+    sources.add_formerly_written(client, stack).await?;
     let scan = Scan::new(&with_written(sources.sent, &sources.written))?;
     let top = stack_directory::of(&stack.name);
     for service in stack.services.values_mut() {
@@ -285,6 +286,34 @@ impl Sources {
             ))
             .hint("Put the files in its image.")
         })
+    }
+
+    /// A path holds data once any service could write to it, even if these files mount it read-only. The files of this machine
+    /// would otherwise replace that data.
+    async fn add_formerly_written(
+        &mut self,
+        client: &Client,
+        stack: &Stack,
+    ) -> Result<(), CliError> {
+        let is_written = |name: &String| {
+            self.written
+                .keys()
+                .any(|it| Path::new(name).starts_with(it))
+        };
+        if self.used.is_empty() || self.sent.keys().all(is_written) {
+            return Ok(());
+        }
+        let nothing = ProjectFiles::new(Scan::default(), stack, PathBuf::new());
+        for former in nothing.compare(client).await?.comparison.written {
+            for (name, path) in &self.sent {
+                if Path::new(name).starts_with(&former) {
+                    self.written.insert(name.clone(), path.clone());
+                } else if let Ok(below) = Path::new(&former).strip_prefix(name) {
+                    self.written.insert(former.clone(), path.join(below));
+                }
+            }
+        }
+        Ok(())
     }
 
     fn is_data(&self, name: &str) -> bool {

@@ -97,7 +97,7 @@ impl ProjectFiles {
         Ok(())
     }
 
-    async fn compare(&self, client: &Client) -> Result<CompareAnswer, CliError> {
+    pub(super) async fn compare(&self, client: &Client) -> Result<CompareAnswer, CliError> {
         let request = CompareRequest {
             stack: self.stack.clone(),
             listing: self.scan.listing().clone(),
