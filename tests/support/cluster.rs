@@ -299,7 +299,7 @@ impl Cluster {
     }
 
     /// Retries until the check succeeds or the timeout expires. Returns the result and how long it
-    /// took.
+    /// took, to a twentieth. Most checks start a process, so a long wait polls less often.
     #[track_caller]
     pub(crate) fn within<T>(
         &self,
@@ -308,13 +308,14 @@ impl Cluster {
         mut check: impl FnMut() -> Result<T, String>,
     ) -> (T, Duration) {
         let begun = Instant::now();
+        let [shortest, longest] = [20, 500].map(Duration::from_millis);
         loop {
             match check() {
                 Ok(value) => return (value, begun.elapsed()),
                 Err(why) if begun.elapsed() > bound => {
                     panic!("{what}: not within {bound:?}\n{why}")
                 }
-                Err(_) => std::thread::sleep(Duration::from_millis(20)),
+                Err(_) => std::thread::sleep((begun.elapsed() / 20).clamp(shortest, longest)),
             }
         }
     }
