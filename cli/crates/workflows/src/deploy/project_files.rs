@@ -199,7 +199,7 @@ pub(crate) fn digests(project: &Project, sources: &BTreeSet<&String>) -> BTreeMa
     digests
 }
 
-/// Chooses the sources of the mounts. All names are those of the stack directory.
+/// Chooses the sources of the mounts. All names are relative to the stack directory.
 struct Sources {
     stack: String,
     layout: Layout,
@@ -300,7 +300,7 @@ impl Sources {
                 .keys()
                 .any(|it| Path::new(name).starts_with(it))
         };
-        if self.used.is_empty() || self.sent.keys().all(is_written) {
+        if self.sent.keys().all(is_written) {
             return Ok(());
         }
         let nothing = ProjectFiles::new(Scan::default(), stack, PathBuf::new());
