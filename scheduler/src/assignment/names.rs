@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | service, `STACK_SERVICE`, aliases, `hostname` | the virtual IP, to which the nodes add its slot addresses | the addresses of the serving containers |
 //! | `tasks.` and one of these names | the addresses of the serving containers | the same |
-//! | container, short id, a `hostname` with a template | the container's address | the same |
+//! | container, short id, a `hostname` with a template | the container's address, to which the nodes may add its source address | the container's address |
 //!
 //! The name of a service with a virtual IP also resolves while the service waits for a container,
 //! unless a running container has the same name. As in Docker, the name of a single stopped

@@ -4,6 +4,8 @@
 //! upload ─► incoming/0, 1, … ─► all verified and on disk ─► compared again ─► renamed into place ─► sent.json
 //! ```
 //!
+//! A file that is itself a writable mount is overwritten instead, so a crash or a full disk can leave it half written.
+//!
 //! An interrupted upload changes nothing. After a crash between two renames, the next upload finds that some files are
 //! already the project's, and does the rest.
 

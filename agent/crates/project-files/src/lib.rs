@@ -6,7 +6,7 @@
 //!
 //! | file | reaches the node | is deleted there |
 //! |---|---|---|
-//! | no service can write to it | whenever it changes | with the project's file |
+//! | no service can or could ever write to it | whenever it changes | with the project's file |
 //! | configuration: Git tracks it, or there is no Git and its written path has less than 1 MiB | whenever it changes, unless the node's file has changed too | never |
 //! | data: any other file | once, if the user agrees | never |
 //!

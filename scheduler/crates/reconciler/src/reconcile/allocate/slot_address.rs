@@ -14,7 +14,7 @@ use super::pool::{Pool, VIRTUAL};
 use super::{AllocationError, MAX_SLOT, lease};
 use crate::state::{Change, Draft};
 
-/// Allocates a service's missing slot addresses on those of the networks where it has a virtual IP.
+/// Allocates a service's missing slot addresses on each network where it has a virtual IP.
 pub(super) fn allocate(
     draft: &mut Draft<'_>,
     pool: &mut Pool,
