@@ -28,6 +28,7 @@ use wharfie_model::time::Timestamp;
 use wharfie_syntax::source_url::redact_urls;
 
 use crate::backups;
+pub use crate::control_plane::alerts::has_receiver;
 use crate::raft::raft_id;
 use crate::state::State;
 
@@ -68,9 +69,8 @@ pub fn no_quorum(manager: &Node) -> Alert {
 /// Returns the manager that sends alerts to a receiver: the leader if the receiver is in its
 /// settings, and otherwise the first working manager that has it.
 pub fn sender<'a>(state: &'a State, receiver: &str, leader: u64) -> Option<&'a NodeId> {
-    let managers = state.nodes.values().filter(|node| {
-        node.role == Role::Manager && node.description.alert_receivers.contains(receiver)
-    });
+    let managers = (state.nodes.values())
+        .filter(|node| node.role == Role::Manager && has_receiver(state, node, receiver));
     let working = managers.filter(|node| {
         raft_id(&node.id) == leader || node.state() == NodeState::Ready && !node.health.is_stalled
     });

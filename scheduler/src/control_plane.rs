@@ -30,13 +30,15 @@ pub mod replacement;
 pub mod restore;
 pub mod sources;
 
-mod alerts;
+pub(crate) mod alerts;
 mod backups;
 mod balancers;
 mod canary_checks;
 mod clock;
 mod cluster;
+mod cluster_services;
 mod container;
+mod content_rotation;
 mod data;
 pub(crate) mod deploy;
 mod excluded;
@@ -52,6 +54,7 @@ mod scale;
 mod scoped;
 mod services;
 mod ui_access;
+mod variables;
 mod volume_copy;
 pub(crate) mod writers;
 
@@ -986,6 +989,13 @@ fn dispatch(draft: &mut Draft<'_>, command: Command) -> Result<Reply, CommandErr
         Command::CreateSecret { spec } => {
             resource::create_content(draft, ContentKind::Secret, spec)
         }
+        Command::ReplaceSecret { spec, by } => {
+            content_rotation::replace(draft, ContentKind::Secret, spec, &by)
+        }
+        Command::ReplaceConfig { spec, by } => {
+            content_rotation::replace(draft, ContentKind::Config, spec, &by)
+        }
+        Command::ChangeVariables { stack, changes } => variables::change(draft, stack, &changes),
         Command::RemoveSecret { name } => {
             resource::remove_content(draft, ContentKind::Secret, &name)
         }

@@ -776,7 +776,9 @@ fn compare_service(
             placement(after, task, former.and_then(|old| old.node.as_ref()))
         })
         .collect();
-    let mut differences = new.map_or_else(Vec::new, |new| differences(&old.spec, &new.spec));
+    let mut differences = new.map_or_else(Vec::new, |new| {
+        differences(&old.spec, &new.spec, &difference::mask_of(before, old))
+    });
     let mut unapplied = unapplied(before, old, after);
     let (before, after) = (slots(&old_containers), slots(&new_containers));
     let survives = |slot: u32| {
@@ -872,7 +874,11 @@ fn unapplied(before: &State, service: &Service, after: &State) -> Vec<Difference
         force_update: spec.force_update,
         ..(*service.spec).clone()
     };
-    differences(&former, &service.spec)
+    differences(
+        &former,
+        &service.spec,
+        &difference::mask_of(before, service),
+    )
 }
 
 /// Returns what happens to a service if it runs once per version.

@@ -16,6 +16,7 @@
 //! Images are not judged here. Only a node can ask a registry, so the API resolves them before it sends the command.
 
 mod container;
+mod limits;
 mod mounts;
 pub(crate) mod resources;
 mod review;
@@ -29,6 +30,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use wharfie_model::container::{Resources, Ulimit};
+use wharfie_model::deploy_options::DeployOptions;
 use wharfie_model::scope::{Grant, StackScope};
 use wharfie_model::service::Service;
 use wharfie_model::stack::Stack;
@@ -36,6 +38,7 @@ use wharfie_model::stack::Stack;
 use self::review::Review;
 use crate::state::{Change, State};
 
+const OTHER_STACK: &str = "stack `";
 /// Some decisions compare each service of a stack with each other one.
 const MAX_SERVICES: usize = 500;
 /// The start order of each service is searched through all of these.
@@ -74,6 +77,7 @@ pub fn check_stack(state: &State, scope: &StackScope, stack: &Stack) -> Result<(
         working_dir: _,
         config_files: _,
         written_paths: _,
+        built_images: _,
     } = stack;
     let mut review = Review::new(state, scope, stack);
     if *name != scope.stack {
@@ -118,12 +122,13 @@ pub fn check_stack(state: &State, scope: &StackScope, stack: &Stack) -> Result<(
     review.finish()
 }
 
-/// Records the scope as the author of a stack's services, whatever the client has sent.
-pub fn set_author(scope: &StackScope, stack: &mut Stack) {
+/// Records the scope as the author of a stack's services, and limits their nodes, whatever the client has sent.
+pub fn claim(state: &State, scope: &StackScope, stack: &mut Stack, options: &mut DeployOptions) {
     let author = Arc::new(scope.clone());
     for spec in stack.services.values_mut() {
         spec.author = Some(author.clone());
     }
+    options.node_limit = limits::of_stack(state, scope);
 }
 
 /// Checks the limits of a build's steps, like a container's limits.
@@ -176,6 +181,7 @@ pub(crate) fn check_outcome(
         service::review(&mut review, &changed.spec);
     }
     sharing::review_changes(&mut review, before);
+    limits::review(&mut review, before);
     review.finish()
 }
 
@@ -189,8 +195,19 @@ impl Refusal {
         }
     }
 
+    /// Creates the refusal of a request about another stack, whose name usually comes from a job's directory.
+    pub fn of_other_stack(scope: &StackScope, name: &str) -> Self {
+        Self::of(scope, format!("{OTHER_STACK}{name}`"), None)
+    }
+
     /// Returns advice for the user.
     pub fn hint(&self) -> String {
+        if let [Violation { what, .. }] = self.violations.as_slice()
+            && what.starts_with(OTHER_STACK)
+            && what.ends_with('`')
+        {
+            return format!("Name the project with `-p {}`.", self.stack);
+        }
         let grants = self.violations.iter().filter_map(|it| it.grant.as_ref());
         let flags: BTreeSet<String> = grants.map(|grant| format!("--allow {grant}")).collect();
         if flags.is_empty() {

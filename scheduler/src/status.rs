@@ -75,6 +75,9 @@ pub struct DeploymentStatus {
     pub number: u64,
     /// The first revision of the state that contains it.
     pub revision: u64,
+    /// Who has made it.
+    #[serde(default)]
+    pub by: String,
     /// The services that it has added, changed, scaled or removed.
     pub services: Vec<String>,
     pub outcome: DeploymentOutcome,

@@ -28,6 +28,7 @@ fn the_help_lists_every_command() {
       scale     Scale services
       job       List and start runs of scheduled services
       source    Deploy stacks from Git repositories
+      env       Keep a project's variables in the cluster, for everybody who deploys it
       watch     Watch source files and refresh containers when they are updated
       check     Validate the Compose file and warn about likely mistakes
       config    Parse, resolve and render the Compose file in canonical format

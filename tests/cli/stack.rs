@@ -122,11 +122,11 @@ fn up_shows_the_progress_until_all_services_run() {
      Container shop-web-1 Started
     "#);
     let requests = node.requests();
-    assert_eq!(requests.len(), 4, "{requests:?}");
+    assert_eq!(requests.len(), 5, "{requests:?}");
     assert!(
-        requests[1].contains(r#""scale":{"web":1}"#),
+        requests[2].contains(r#""scale":{"web":1}"#),
         "{}",
-        requests[1]
+        requests[2]
     );
 }
 

@@ -2,9 +2,10 @@
 
 use std::fs;
 
+use crate::sources::Origin;
 use crate::support::cluster::Cluster;
 use crate::support::storage::Storage;
-use crate::support::{Host, Ran, eventually, root};
+use crate::support::{Host, Ran, binary, eventually, root};
 
 const SHOP: &str = include_str!("browser/shop.yaml");
 
@@ -64,6 +65,47 @@ fn the_web_ui_shows_where_an_application_is() {
     let manager = cluster.host(0).agent_pid();
     let arguments = format!("https://10.77.0.1:8443 {token} {manager}");
     browse(cluster.host(1), "check.py", &arguments).succeeds();
+}
+
+#[test]
+#[expect(clippy::print_stderr, reason = "the test says that it is skipped")]
+fn the_web_ui_tells_the_story_of_a_deployment() {
+    let host = Host::new();
+    if host.shell("command -v chromium").code != 0 {
+        eprintln!("skipped: chromium is not installed");
+        return;
+    }
+    let origin = Origin::on(&host);
+    origin.push_version("one");
+    let commit = origin.push(&[(
+        "Dockerfile",
+        "FROM busybox:1.35\nRUN mkdir /www && echo built $((6*7))\n",
+    )]);
+    let add = "source add app git://127.0.0.1/app.git --allow image=busybox --interval 0";
+    host.wharfie(add).succeeds();
+    origin.push(&[(
+        "Dockerfile",
+        "FROM busybox:1.35\nRUN echo oops $((6*7)) && false\n",
+    )]);
+    host.wharfie("source sync app").fails_with(1);
+    host.wharfie("cluster init --advertise-addr 127.0.0.1")
+        .succeeds();
+    host.wharfie("cluster update --ui-domain wharfie.localhost")
+        .succeeds();
+    eventually("the web UI answers", || {
+        let ran = host.shell("curl -skf https://wharfie.localhost/ui");
+        (ran.code == 0).then_some(()).ok_or(ran.to_string())
+    });
+    let token = host
+        .wharfie("token create --read-only ann")
+        .succeeds()
+        .stdout;
+    let arguments = format!("https://wharfie.localhost {} {commit}", token.trim());
+    browse(&host, "deployments.py", &arguments).succeeds();
+    host.wharfie("source rm app").succeeds();
+    host.wharfie("-p app down").succeeds();
+    host.shell(&format!("{} cluster update --ui-domain ''", binary()))
+        .succeeds();
 }
 
 #[test]

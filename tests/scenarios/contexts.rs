@@ -55,14 +55,14 @@ secrets:
   password: {file: ./password}
 "#;
 
-struct Laptop<'a> {
+pub(crate) struct Laptop<'a> {
     host: &'a Host,
     _servers: Vec<Server>,
 }
 
 impl<'a> Laptop<'a> {
     /// Starts sshd on every node, and creates the context `prod` with all of them.
-    fn of(cluster: &'a Cluster) -> Self {
+    pub(crate) fn of(cluster: &'a Cluster) -> Self {
         let host = cluster.switch();
         let home = host.path("").display().to_string();
         host.run("sh", &["-euc", &format!("cd {home}\n{LAPTOP}")])
@@ -92,7 +92,7 @@ impl<'a> Laptop<'a> {
     }
 
     /// Runs a shell command in the directory of the project `app`.
-    fn run(&self, line: &str) -> Ran {
+    pub(crate) fn run(&self, line: &str) -> Ran {
         let home = self.host.path("");
         let (home, programs) = (home.display(), Path::new(binary()).parent().unwrap());
         self.host.shell(&format!(
@@ -102,7 +102,7 @@ impl<'a> Laptop<'a> {
         ))
     }
 
-    fn write(&self, name: &str, text: &str) {
+    pub(crate) fn write(&self, name: &str, text: &str) {
         let directory = format!("mkdir -p $(dirname {name})");
         self.run(&format!("{directory} && cat >{name} <<'END'\n{text}\nEND"))
             .succeeds();

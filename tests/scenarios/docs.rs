@@ -11,8 +11,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::container::leaves_only_the_default_network;
+use crate::contexts::Laptop;
 use crate::support::cluster::Cluster;
 use crate::support::{Host, Ran, binary, eventually, root};
+use crate::team::COMMIT;
 
 /// Marks commands that no test runs, because they need a second engine, a release build or a human
 /// reader.
@@ -30,6 +32,12 @@ const RUN_ELSEWHERE: &[(&str, &str)] = &[
         "wharfie image build -t app:1 --cache-from",
         "tests/scenarios/build_cache.rs",
     ),
+    (
+        "wharfie cluster update --ui-domain",
+        "tests/scenarios/team.rs",
+    ),
+    ("wharfie cluster update --alert-", "tests/scenarios/team.rs"),
+    ("wharfie secret create --replace", "tests/scenarios/team.rs"),
     ("wharfie source ", "tests/scenarios/sources.rs"),
     ("wharfie -p shop roll", "tests/scenarios/sources.rs"),
     ("openssl rand -hex 20", BY_HAND),
@@ -274,6 +282,35 @@ fn the_commands_about_several_hosts_work() {
             }
         }
     }
+}
+
+#[test]
+fn the_commands_about_teams_work() {
+    let cluster = Cluster::of(1, 0);
+    let laptop = Laptop::of(&cluster);
+    laptop.write(
+        "Dockerfile",
+        "FROM busybox:1.35\nCMD httpd -f\nSTOPSIGNAL SIGKILL",
+    );
+    let page = blocks(&root().join("docs/how-to/team.md"));
+    for block in &page {
+        if let Some((_, name)) = block.kind.split_once(' ') {
+            laptop.write(name, &block.lines.join("\n"));
+        }
+    }
+    laptop.run(&format!("git init -q && {COMMIT}")).succeeds();
+    let sessions = page.iter().filter(|block| block.kind == "console");
+    for line in sessions.flat_map(|block| &block.lines) {
+        if let Some(command) = line.strip_prefix("$ ") {
+            // No public authority issues certificates here.
+            laptop
+                .run(&command.replace("example.com", "internal"))
+                .succeeds();
+        }
+    }
+    let passwords = "for stack in shop shop-staging; do wharfie -p $stack exec -T web sh -c 'echo $DB_PASSWORD'; done";
+    let passwords = laptop.run(passwords).succeeds().stdout;
+    assert_eq!(passwords, "of-production\nof-staging\n");
 }
 
 #[test]

@@ -113,6 +113,7 @@ mod storage;
 mod stuck_removals;
 mod swarm;
 mod swarm_round_trip;
+mod team;
 mod templates;
 mod tools;
 mod traffic;

@@ -21,21 +21,21 @@ services:
 ";
 
 /// A repository on a host, and a server for it.
-struct Origin<'a> {
+pub(crate) struct Origin<'a> {
     host: &'a Host,
     server: Child,
 }
 
 impl<'a> Origin<'a> {
     /// Serves the repository as `git://ADDRESS/app.git`.
-    fn on(host: &'a Host) -> Self {
+    pub(crate) fn on(host: &'a Host) -> Self {
         let daemon = "$(git --exec-path)/git-daemon --export-all --base-path=served";
         Self::served_by(host, daemon, 9418)
     }
 
     fn served_by(host: &'a Host, program: &str, port: u16) -> Self {
         let home = host.path("").display().to_string();
-        let create = "git init -q --bare -b main served/app.git && git init -q -b main work";
+        let create = "git init -q --bare -b main served/app.git && git init -q -b main pusher";
         host.shell(&format!("cd {home} && {create}")).succeeds();
         let mut command = host.command("sh");
         command.args(["-c", &format!("cd {home} && exec {program}")]);
@@ -48,15 +48,15 @@ impl<'a> Origin<'a> {
         Self { host, server }
     }
 
-    fn shell(&self, line: &str) -> Ran {
-        let work = self.host.path("work").display().to_string();
+    pub(crate) fn shell(&self, line: &str) -> Ran {
+        let work = self.host.path("pusher").display().to_string();
         self.host.shell(&format!("cd {work} && {line}")).succeeds()
     }
 
     /// Pushes a commit with these files, and returns its abbreviated ID.
-    fn push(&self, files: &[(&str, &str)]) -> String {
+    pub(crate) fn push(&self, files: &[(&str, &str)]) -> String {
         for (name, text) in files {
-            fs::write(self.host.path("work").join(name), text).unwrap();
+            fs::write(self.host.path("pusher").join(name), text).unwrap();
         }
         let push = "git add -A && git -c user.name=A -c user.email=a@example.com commit -q --allow-empty -m change \
                     && git push -q ../served/app.git HEAD && git -C ../served/app.git update-server-info \
@@ -64,7 +64,7 @@ impl<'a> Origin<'a> {
         self.shell(push).stdout.trim().to_owned()
     }
 
-    fn push_version(&self, version: &str) -> String {
+    pub(crate) fn push_version(&self, version: &str) -> String {
         let dockerfile = "FROM busybox:1.35\nCOPY index.html /www/\n";
         self.push(&[
             ("compose.yaml", STACK),
@@ -226,6 +226,8 @@ fn a_repository_reaches_neither_the_manager_nor_more_than_a_token() {
     host.exec("app", "web", "env").says("SEEN=yes::.");
     host.wharfie("source ls --format json").never_says("hush");
 
+    // Stored variables would stand in for a missing `env_file`.
+    host.wharfie("-p app env rm GIVEN").succeeds();
     // Everyone may read these files, so only the root directory keeps them out of reach.
     let with_secret =
         |secret: &str| format!("{service}, secrets: [s]}}}}\nsecrets: {{s: {secret}}}");
@@ -250,6 +252,40 @@ fn a_repository_reaches_neither_the_manager_nor_more_than_a_token() {
     host.wharfie("-p app rollout history")
         .succeeds()
         .never_says("\n2 ");
+    host.wharfie("source rm app").succeeds();
+    host.wharfie("-p app down").succeeds();
+}
+
+#[test]
+fn a_source_follows_the_highest_tag_if_its_paths_have_changed() {
+    let host = Host::new();
+    let origin = Origin::on(&host);
+    let tag = |name: &str| {
+        origin.shell(&format!(
+            "git tag {name} && git push -q ../served/app.git {name}"
+        ))
+    };
+    origin.push_version("nine");
+    tag("v1.9");
+    origin.push_version("untagged");
+    let add = "source add app git://127.0.0.1/app.git --allow image=busybox --interval 1s --ref v* --path index.html";
+    host.wharfie(add).succeeds();
+    let page = "-p app exec -T web cat /www/index.html";
+    host.wharfie(page).says("nine");
+    let ten = origin.push_version("ten");
+    tag("v1.10");
+    origin.push_version("a candidate");
+    tag("v2.0-rc1");
+    eventually_says(&host, "source ls", &format!("{ten}   deployed"));
+    host.wharfie(page).says("ten");
+    let skipped = origin.push(&[("motd", "not among the paths"), ("index.html", "ten")]);
+    tag("v1.11");
+    eventually_says(
+        &host,
+        "source ls",
+        &format!("{skipped} changes none of its paths"),
+    );
+    host.exec("app", "web", "cat /motd").says("hello");
     host.wharfie("source rm app").succeeds();
     host.wharfie("-p app down").succeeds();
 }

@@ -133,6 +133,9 @@ fn deploy_options(choices: &mut Choices) -> DeployOptions {
         rerun: _, recreate_dependencies: _, scale: _, disabled: _, pins: _,
         // Neither placement nor updates depend on these.
         all_resources: _, logins: _, by: _, commit: _, base: _, planned_base: _, expected: _,
+        is_from_source: _, build_log: _,
+        // The leader sets it for a scope, and no deployer here has one.
+        node_limit: _,
     } = &mut options;
     choices.vary("up SERVICE", services, |random| {
         vec![(*random.pick(&["db", "web"])).to_owned()]

@@ -31,6 +31,7 @@ pub(super) fn expiring(state: &State, now: Timestamp, validity: ReadValidity) ->
             }
         }
     }
+    domains.extend(crate::state::ingress::ui_route(state).map(|route| (route.host, None)));
     let alerts = domains.into_iter().filter_map(|(host, given)| match given {
         Some(period) => expiry(&host, period, now, "replace the secrets that contain it"),
         None => issued(state.certificates.get(&host)?, now),

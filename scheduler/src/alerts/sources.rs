@@ -1,7 +1,8 @@
 //! Alerts for Git sources that have stopped deploying. Nobody watches a terminal for those.
 
 use wharfie_model::alert::Alert;
-use wharfie_model::source::{Source, short_commit};
+use wharfie_model::commit::short_commit;
+use wharfie_model::source::Source;
 
 use super::alert;
 use crate::control_plane::history;
@@ -28,7 +29,8 @@ fn failed_commit(state: &State, source: &Source, updates: &[Alert]) -> Option<Al
     let (name, last) = (&source.name, source.status.last.as_ref()?);
     let error = last.error.as_ref().filter(|_| !last.was_paused)?;
     let newest = history::deployments(state, name).last();
-    let is_reported = newest.is_some_and(|it| it.commit.as_ref() == Some(&last.commit))
+    let is_reported = (newest.and_then(|it| it.commit.as_ref()))
+        .is_some_and(|it| it.id == last.commit)
         && updates.iter().any(|it| it.key == format!("update/{name}"));
     let title = format!(
         "Source {name} cannot deploy commit {}",

@@ -5,12 +5,13 @@ use std::net::{IpAddr, SocketAddr};
 
 use wharfie_model::assignment::{AssignedCertificate, AssignedRoute, HttpIngress, HttpsPolicy};
 use wharfie_model::cluster::Secret;
-use wharfie_model::http_route::{ChallengeKind, HttpRoute, RouteTls};
+use wharfie_model::http_route::{ChallengeKind, HttpRoute, RouteTls, UI_BACKEND, UI_SERVICE};
 use wharfie_model::node::Node;
 use wharfie_model::service::Service;
 
 use super::published::IngressService;
 use crate::state::State;
+use crate::state::ingress::ui_route;
 
 pub(super) fn ingress<'a>(
     state: &State,
@@ -23,6 +24,11 @@ pub(super) fn ingress<'a>(
         http.routes.extend_from_slice(service.routes());
         http.certificates
             .extend(service.certificates().iter().cloned());
+    }
+    let of_ui = ui_route(state);
+    if let Some(route) = &of_ui {
+        issued_hosts.insert(&route.host);
+        http.routes.push(to_ui(route));
     }
     // A route that moves between services stays with the service that has containers for it.
     (http.routes).sort_by_cached_key(|route| {
@@ -61,6 +67,32 @@ pub(super) fn ingress<'a>(
                 ChallengeKind::Dns => None,
             };
         }
+    }
+    http
+}
+
+/// Tokens and sessions must never travel over plain HTTP, so the route fails closed until it has its certificate.
+fn to_ui(route: &HttpRoute) -> AssignedRoute {
+    AssignedRoute {
+        host: route.host.clone(),
+        path: route.path.clone(),
+        service: UI_SERVICE.to_owned(),
+        stack: None,
+        protocol: route.protocol,
+        https: HttpsPolicy::Always,
+        rules: None,
+        backends: vec![UI_BACKEND],
+        measured: None,
+        queue_timeout: None,
+        canary: None,
+    }
+}
+
+/// Returns a worker's part of the ingress. With the key of the web UI's domain, it could read the tokens of administrators.
+pub(super) fn without_ui(mut http: HttpIngress) -> HttpIngress {
+    if let Some(index) = http.routes.iter().position(|it| it.service == UI_SERVICE) {
+        let route = http.routes.remove(index);
+        http.certificates.retain(|it| it.host != route.host);
     }
     http
 }

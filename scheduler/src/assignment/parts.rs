@@ -108,7 +108,11 @@ impl AssignmentInputs {
         let (published, http) = if own.is_some_and(|own| own.is_ingress) {
             used.extend(self.ingress_networks());
             let services = self.ingress_services.values().map(AsRef::as_ref);
-            (published::ports(services, node), (*self.http).clone())
+            let mut http = (*self.http).clone();
+            if own.is_some_and(|own| own.role != Role::Manager) {
+                http = super::http::without_ui(http);
+            }
+            (published::ports(services, node), http)
         } else {
             (Vec::new(), HttpIngress::default())
         };

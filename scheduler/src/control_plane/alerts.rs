@@ -3,9 +3,16 @@
 use std::sync::Arc;
 
 use wharfie_model::alert::{AlertRecords, BackupFailure, SentAlert};
+use wharfie_model::node::Node;
 
 use super::command::Reply;
-use crate::state::{Change, Draft};
+use crate::state::{Change, Draft, State};
+
+/// Returns whether a receiver is in a node's settings, or in the cluster's.
+pub fn has_receiver(state: &State, node: &Node, receiver: &str) -> bool {
+    let mut of_cluster = (state.cluster.iter()).flat_map(|it| &it.settings.alert_receivers);
+    node.description.alert_receivers.contains(receiver) || of_cluster.any(|it| it.id() == receiver)
+}
 
 /// Records an accepted message, and forgets the receivers that are in no node's settings.
 pub(super) fn record_sent(
@@ -23,7 +30,7 @@ pub(super) fn record_sent(
     };
     records.sent.retain(|receiver, alerts| {
         let mut nodes = state.nodes.values();
-        !alerts.is_empty() && nodes.any(|node| node.description.alert_receivers.contains(receiver))
+        !alerts.is_empty() && nodes.any(|node| has_receiver(state, node, receiver))
     });
     store(draft, records)
 }

@@ -393,6 +393,7 @@ pub(super) fn update_settings(
             settings.ingress_label = Some(label.clone());
         }
     }
+    super::cluster_services::update(draft.state(), settings, update)?;
     if settings.rebalance_after_millis.is_none() {
         crate::reconcile::rebalance::forget_arrivals(draft);
     }

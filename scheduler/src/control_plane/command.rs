@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use wharfie_model::alert::{BackupFailure, SentAlert};
+use wharfie_model::alert_receiver::AlertReceiver;
 use wharfie_model::backup::{BackupStep, Repository, SnapshotMark};
 use wharfie_model::cluster::{CertificateAuthority, Cluster, Secret};
 use wharfie_model::content::ContentSpec;
@@ -25,6 +26,7 @@ use wharfie_model::service::ServiceSpec;
 use wharfie_model::stack::Stack;
 use wharfie_model::task::StopRequest;
 use wharfie_model::time::Timestamp;
+use wharfie_model::variables::VariableChanges;
 use wharfie_model::volume::VolumeSpec;
 
 use super::sources::SourceCommand;
@@ -140,6 +142,11 @@ pub enum Command {
         services: Vec<String>,
         /// As in [`DeployOptions::by`].
         by: String,
+    },
+    /// `env set`, `rm` and `import`.
+    ChangeVariables {
+        stack: String,
+        changes: VariableChanges,
     },
     /// `source add`, `sync` and the others, and the leader's progress with a source.
     Source {
@@ -274,7 +281,17 @@ pub enum Command {
     RemoveConfig {
         name: String,
     },
-    /// Replaces the labels. The content never changes, since containers have a copy of it.
+    /// Creates an external secret, or replaces its content and updates the services that use it.
+    ReplaceSecret {
+        spec: ContentSpec,
+        /// As in [`DeployOptions::by`].
+        by: String,
+    },
+    ReplaceConfig {
+        spec: ContentSpec,
+        by: String,
+    },
+    /// Replaces the labels.
     LabelSecret {
         name: String,
         labels: BTreeMap<String, String>,
@@ -523,6 +540,11 @@ pub struct ClusterUpdate {
     /// The time in milliseconds for which a node must be available before containers move to it
     /// automatically; 0 turns that off.
     pub rebalance_after_millis: Option<u64>,
+    /// The URLs or hosts of the alert receivers to remove.
+    pub remove_alert_receivers: Vec<String>,
+    pub add_alert_receivers: Vec<AlertReceiver>,
+    /// The domain of the web UI; an empty string removes it.
+    pub ui_domain: Option<String>,
 }
 
 /// The nodes that serve published ports and domains.

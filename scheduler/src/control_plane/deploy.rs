@@ -9,13 +9,14 @@ mod cost;
 mod images;
 pub(super) mod migrations;
 pub(super) mod mode;
+mod node_limit;
 pub(super) mod rollback;
 pub(super) mod size;
 pub(crate) mod steps;
 pub(super) mod storage;
 mod takeover;
 
-pub(super) use check::{Used, ports_are_free, rollback_is_possible};
+pub(super) use check::{Used, leaves_room_for_ui, ports_are_free, rollback_is_possible};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
@@ -95,8 +96,8 @@ pub(super) fn deploy(
         base::check(base, &before, draft.state(), &name)?;
     }
     size::check_written(&name, draft.changes().get(first..).unwrap_or_default())?;
-    if let Some(commit) = &options.commit {
-        sources::record_deployment(draft, &name, commit)?;
+    if let Some(commit) = options.commit.as_ref().filter(|_| options.is_from_source) {
+        sources::record_deployment(draft, &name, &commit.id)?;
     }
     Ok(reply)
 }
@@ -120,6 +121,7 @@ pub(super) fn deploy_because(
     cost::check(&before, &stack, specs)?;
     autoscale::keep_replicas(&before, &mut stack, &selected, options)?;
     bind_ports(&before, &mut stack);
+    node_limit::apply(&before, &mut stack, options);
     if options.recreate != Recreate::Never {
         takeover::take_over(draft, &stack, &selected, options)?;
     }
@@ -260,7 +262,13 @@ pub(super) fn deploy_because(
         by: options.by.clone(),
         requested_at: (options.base.as_ref()).map_or(draft.now, |base| base.requested_at),
         cause,
-        commit: options.commit.clone(),
+        // `scale` deploys nothing from its files.
+        commit: if options.recreate == Recreate::Never && names_only_scaled(options) {
+            history::running_commit(&before, &stack.name).cloned()
+        } else {
+            options.commit.clone()
+        },
+        build_log: options.build_log.clone(),
         selected: selected.iter().cloned().collect(),
         changed: changed.clone(),
         snapshots: options.snapshots.clone(),
@@ -510,6 +518,7 @@ fn record_stack(
         written_paths: stack.written_paths.clone(),
         home: known.and_then(|known| known.home.clone()),
         device_nodes: known.map_or_else(BTreeMap::new, |known| known.device_nodes.clone()),
+        node_limit: node_limit::of(draft.state(), &stack.name, options).cloned(),
         removal: None,
         logins,
         images,
@@ -982,6 +991,7 @@ fn must_recreate(
         || gains_or_loses_copy(state, old, spec, options)
         || old.spec.container_name != spec.container_name
         || old.spec.content_digest != spec.content_digest
+        || former_content::has_replaced_external(state, &old.spec.container)
         || images::differ(state, old, &spec.container)
 }
 

@@ -12,6 +12,7 @@ use wharfie_model::data::Data;
 use wharfie_model::dependency::Cycle;
 use wharfie_model::id::NodeId;
 use wharfie_model::quantity::plural;
+use wharfie_model::variables::VariableError;
 
 use crate::reconcile::data::ANONYMOUS_VOLUMES_HINT;
 use crate::reconcile::data::survey::HostPathError;
@@ -155,6 +156,22 @@ pub enum CommandError {
     NodeKeyTaken { holder: String },
     #[error("no node has the label `{label}`: no node would serve published ports and domains")]
     NoIngressNode { label: String },
+    #[error("the cluster has no alert receiver with this URL or host")]
+    UnknownAlertReceiver { known: Vec<String> },
+    #[error("invalid domain `{domain}`: use a name such as wharfie.example.com")]
+    InvalidUiDomain { domain: String },
+    #[error("only managers serve the domain of the web UI, but no manager is an ingress node")]
+    NoManagerServesUi,
+    #[error(transparent)]
+    Variable(#[from] VariableError),
+    #[error(
+        "{kind} `{name}` belongs to stack `{stack}`: change it in that stack's files, and deploy them"
+    )]
+    ContentOfStack {
+        kind: StaticText,
+        name: String,
+        stack: String,
+    },
     #[error("label name `{label}` is invalid: it must not be empty or start with a space")]
     InvalidLabel { label: String },
     #[error(
@@ -595,6 +612,9 @@ impl CommandError {
             Self::NodeAddressTaken { holder, .. } => Some(format!(
                 "Choose another `--advertise-addr`. If this host replaces `{holder}`, try again when `wharfie node ls` shows that node as down."
             )),
+            Self::UnknownAlertReceiver { known } => {
+                (!known.is_empty()).then(|| format!("Its receivers are at {}.", known.join(", ")))
+            }
             Self::NoIngressNode { label } => Some(format!(
                 "Add it first with `wharfie node update --label-add {label} NODE`."
             )),
@@ -653,6 +673,10 @@ impl CommandError {
             | Self::NodeExists { .. }
             | Self::NodeKeyTaken { .. }
             | Self::InvalidLabel { .. }
+            | Self::InvalidUiDomain { .. }
+            | Self::NoManagerServesUi
+            | Self::Variable(_)
+            | Self::ContentOfStack { .. }
             | Self::InvalidNodeName { .. }
             | Self::NodeNameTaken { .. }
             | Self::Cycle(_)

@@ -79,13 +79,13 @@ pub(super) fn keep_unchanged_copies(state: &State, stack: &mut Stack) {
     }
 }
 
-/// Removes the earlier contents of a stack that no service needs.
+/// Removes the earlier contents that no service needs: those of a stack, and the external ones.
 pub(super) fn remove_unused(draft: &mut Draft<'_>, stack: &str) {
     for kind in KINDS {
         let state = draft.state();
         let kept = kind.all(state).values();
         let former: Vec<String> = kept
-            .filter(|content| content.stack.as_deref() == Some(stack))
+            .filter(|content| content.stack.as_deref().is_none_or(|own| own == stack))
             .map(|content| content.spec.name.clone())
             .filter(|name| name.contains(FORMER_MARK))
             .collect();
@@ -121,6 +121,13 @@ pub(super) fn restore(state: &State, stack: &mut Stack) {
                 let Some(stored) = kind.all(state).get(former) else {
                     continue;
                 };
+                // An external content is no part of a definition.
+                if stored.stack.is_none() {
+                    for spec in stack.services.values_mut() {
+                        rename(&mut spec.container, kind, former, &name);
+                    }
+                    continue;
+                }
                 let mut content = stored.spec.clone();
                 let contents = match kind {
                     ContentKind::Secret => &mut stack.secrets,
@@ -141,6 +148,19 @@ pub(super) fn restore(state: &State, stack: &mut Stack) {
             }
         }
     }
+}
+
+/// Returns whether a container has an earlier content of this secret or config.
+pub(super) fn has_former(container: &ContainerSpec, kind: ContentKind, name: &str) -> bool {
+    sources(container, kind).any(|source| source != name && current_name(source) == name)
+}
+
+/// Returns whether a container has an external secret or config that was replaced since.
+pub(super) fn has_replaced_external(state: &State, container: &ContainerSpec) -> bool {
+    KINDS.into_iter().any(|kind| {
+        let mut former = sources(container, kind).filter(|it| it.contains(FORMER_MARK));
+        former.any(|source| (kind.all(state).get(source)).is_some_and(|it| it.stack.is_none()))
+    })
 }
 
 /// Returns the secrets or configs that a container uses.

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use wharfie_model::backup::LocalSnapshot;
+use wharfie_model::commit::Commit;
 use wharfie_model::deployment::{Deployment, DeploymentCause, DeploymentOutcome};
 use wharfie_model::image::ImagePin;
 use wharfie_model::service::{Service, ServiceMode, ServiceSpec};
@@ -45,6 +46,35 @@ pub fn has_rejected(state: &State, stack: &str, service: &str, image: &ImagePin)
         was_rolled_back = deployment.cause != DeploymentCause::Up;
     }
     false
+}
+
+/// Returns the latest deployment that has not failed.
+pub fn running<'a>(state: &'a State, stack: &'a str) -> Option<&'a Arc<Deployment>> {
+    let is_live = |deployment: &&Arc<Deployment>| {
+        matches!(
+            deployment.outcome,
+            DeploymentOutcome::Completed | DeploymentOutcome::InProgress
+        )
+    };
+    deployments(state, stack).filter(is_live).last()
+}
+
+/// Returns the commit of the [`running`] deployment.
+pub fn running_commit<'a>(state: &'a State, stack: &'a str) -> Option<&'a Commit> {
+    running(state, stack)?.commit.as_ref()
+}
+
+/// Returns whether two definitions are the same, whoever has deployed them and from where.
+pub(super) fn is_same(one: &Stack, other: &Stack) -> bool {
+    one == other || essence(one) == essence(other)
+}
+
+fn essence(definition: &Stack) -> Stack {
+    let mut definition = definition.without_origin();
+    for spec in definition.services.values_mut() {
+        spec.author = None;
+    }
+    definition
 }
 
 /// Returns whether a service that the stack no longer has was running when a deployment removed it.
@@ -97,7 +127,7 @@ pub(super) fn record(
         add_unselected_resources(&mut definition, &last.definition);
     }
     former_content::restore(draft.state(), &mut definition);
-    if entry.changed.is_empty() && last.is_some_and(|last| last.definition == definition) {
+    if entry.changed.is_empty() && last.is_some_and(|it| is_same(&it.definition, &definition)) {
         return;
     }
     displaced::forget_displaced(draft, before, name, &entry.snapshots);
@@ -125,6 +155,7 @@ pub(super) fn record(
         by: entry.by,
         cause: entry.cause,
         commit: entry.commit,
+        build_log: entry.build_log,
         changed: entry.changed,
         adjusted,
         found_running: deploy::rollback::running_services(before, name),
@@ -272,7 +303,8 @@ pub(super) struct HistoryEntry {
     pub(super) by: String,
     pub(super) requested_at: Timestamp,
     pub(super) cause: DeploymentCause,
-    pub(super) commit: Option<String>,
+    pub(super) commit: Option<Commit>,
+    pub(super) build_log: String,
     /// The services that the command applies to. Its outcome does not depend on other services.
     pub(super) selected: Vec<String>,
     pub(super) changed: Vec<String>,
@@ -419,7 +451,7 @@ fn previous_release<'a>(known: &'a [&'a Arc<Deployment>]) -> Option<&'a &'a Arc<
 
 /// Returns a deployment's definition without the replica counts, which a rollback does not change.
 fn release(deployment: &Deployment) -> Stack {
-    let mut definition = deployment.definition.clone();
+    let mut definition = essence(&deployment.definition);
     for spec in definition.services.values_mut() {
         match &mut spec.mode {
             ServiceMode::Replicated { replicas } => *replicas = 0,

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ipnet::IpNet;
-use wharfie_model::content::{ContentSpec, StoredContent};
+use wharfie_model::content::{ContentSpec, StoredContent, current_name};
 use wharfie_model::http_route::HttpRoute;
 use wharfie_model::id::NetworkId;
 use wharfie_model::lease::Leases;
@@ -73,7 +73,7 @@ impl ContentKind {
             Self::Config => container.config_names().collect(),
         };
         let mut of_routes = service.spec.routes.iter().flat_map(HttpRoute::secrets);
-        names.iter().any(|known| *known == name)
+        names.iter().any(|known| current_name(known) == name)
             || self == Self::Secret && of_routes.any(|secret| secret == name)
     }
 }

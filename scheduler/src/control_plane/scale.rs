@@ -73,6 +73,7 @@ pub(super) fn scale(
         cause: DeploymentCause::Up,
         // Scaling keeps the version.
         commit: (history::deployments(&before, stack).last()).and_then(|it| it.commit.clone()),
+        build_log: String::new(),
         selected: services::with_steps(&before, stack, names),
         changed: Vec::new(),
     };

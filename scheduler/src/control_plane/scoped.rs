@@ -26,8 +26,8 @@ pub(super) fn execute(
             if *stack == scope.stack => {}
         _ => return Err(Refusal::of(scope, "this command", None).into()),
     }
-    if let Command::Deploy { stack, .. } = &mut command {
-        scope::set_author(scope, stack);
+    if let Command::Deploy { stack, options } = &mut command {
+        scope::claim(draft.state(), scope, stack, options);
     }
     let (before, first) = (draft.state().clone(), draft.len());
     let reply = dispatch(draft, command)?;

@@ -796,6 +796,7 @@ pub(super) fn roll_back(
         requested_at: draft.now,
         cause,
         commit: None,
+        build_log: String::new(),
         selected: changed.clone(),
         changed,
     };

@@ -30,7 +30,7 @@ pub fn drift(state: &State, source: &Source) -> Option<String> {
         return Some("the stack was removed".to_owned());
     };
     let deployed = known.iter().find(|it| baseline_of(it) == baseline);
-    if deployed.is_none_or(|deployed| deployed.definition != newest.definition) {
+    if deployed.is_none_or(|deployed| !history::is_same(&deployed.definition, &newest.definition)) {
         let (number, by) = (newest.number, &newest.by);
         return Some(format!("changed by {by} in deployment {number}"));
     }
@@ -161,12 +161,20 @@ fn record(draft: &Draft<'_>, source: &mut Source, report: SyncReport) -> Result<
             status.fetch_error = None;
             status.answered = status.answered.max(request);
         }
+        SyncReport::Skipped { request, commit } => {
+            status.skipped = Some(commit);
+            return record(draft, source, SyncReport::Unchanged { request });
+        }
         SyncReport::FetchFailed { request, error } => {
             status.fetch_error = Some(error);
             status.answered = status.answered.max(request);
         }
-        SyncReport::Started { commit } => {
+        SyncReport::Started {
+            commit,
+            paths_digest,
+        } => {
             status.fetch_error = None;
+            (status.paths_digest, status.skipped) = (paths_digest, None);
             let resumed = status.running.take().filter(|it| it.commit == commit);
             status.running = Some(RunningSync {
                 commit,

@@ -86,7 +86,7 @@ pub fn unregistered(state: &State) -> Vec<UnregisteredImage<'_>> {
                 if pin.digest.is_some() && !own_registries.contains(registry_of(name)) {
                     continue;
                 }
-                let is_mounted = name != spec.container.image;
+                let is_mounted = spec.container.pin.as_ref() != Some(pin);
                 let platform = spec.container.platform.as_deref().filter(|_| !is_mounted);
                 images.extend(
                     variants(pin, platform).map(|(id, platform)| UnregisteredImage {

@@ -6,21 +6,35 @@
 //! --requirepass xyz            --requirepass (hidden 2)
 //! ```
 //!
-//! Equal values get the same number, so a plan still shows what has changed.
+//! The stack's stored variables are hidden whatever their names. Equal values get the same number, so a plan still shows what has changed.
 
 use std::collections::BTreeMap;
 
 use serde_json::Value;
+use wharfie_model::variables::Mask;
 use wharfie_syntax::credential::is_credential_name;
 
 /// The values that were hidden so far, with their numbers.
-#[derive(Default)]
-pub(super) struct Credentials(BTreeMap<String, usize>);
+pub(super) struct Credentials<'a> {
+    numbers: BTreeMap<String, usize>,
+    stored: &'a Mask,
+}
 
-impl Credentials {
+impl<'a> Credentials<'a> {
+    pub(super) fn new(stored: &'a Mask) -> Self {
+        let numbers = BTreeMap::new();
+        Self { numbers, stored }
+    }
+
     pub(super) fn hide(&mut self, value: &mut Value) {
         match value {
-            Value::String(text) => *text = self.in_text(text),
+            Value::String(text) => {
+                // One word for each value, since the search below goes by words.
+                let stored = self.stored;
+                let marked =
+                    stored.replace(text, |value| self.replacement(value).replace(' ', "\0"));
+                *text = self.in_text(&marked).replace('\0', " ");
+            }
             Value::Array(items) => {
                 let mut follows_option = false;
                 for item in items {
@@ -30,7 +44,10 @@ impl Credentials {
             }
             Value::Object(fields) => {
                 for (name, field) in fields {
-                    self.hide_if(is_credential_name(name), field);
+                    self.hide_if(
+                        is_credential_name(name) || self.stored.has_name(name),
+                        field,
+                    );
                 }
             }
             Value::Null | Value::Bool(_) | Value::Number(_) => {}
@@ -92,11 +109,9 @@ impl Credentials {
         if credential.is_empty() {
             return String::new();
         }
-        let next = self.0.len() + 1;
-        format!(
-            "(hidden {})",
-            self.0.entry(credential.to_owned()).or_insert(next)
-        )
+        let next = self.numbers.len() + 1;
+        let number = self.numbers.entry(credential.to_owned()).or_insert(next);
+        format!("(hidden {number})")
     }
 }
 
@@ -126,7 +141,7 @@ mod tests {
             });
             serde_json::from_value(json!({"container": container})).unwrap()
         };
-        let found = differences(&spec("old"), &spec("newer")).into_iter();
+        let found = differences(&spec("old"), &spec("newer"), &Default::default()).into_iter();
         let lines = found.map(|it| format!("{}: {}", it.attribute, it.after.unwrap()));
         assert_eq!(
             Vec::from_iter(lines),

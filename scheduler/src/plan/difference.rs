@@ -13,9 +13,11 @@ use wharfie_model::container::{
 };
 use wharfie_model::http_route::HttpRoute;
 use wharfie_model::image::ImagePin;
-use wharfie_model::service::{ServiceMode, ServiceSpec};
+use wharfie_model::service::{Service, ServiceMode, ServiceSpec};
+use wharfie_model::variables::Mask;
 
 use super::credentials::Credentials;
+use crate::state::State;
 
 /// One attribute, or one element of a list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,12 +39,24 @@ struct Field {
     shown: Value,
 }
 
+/// Returns what hides the stored variables of a service's stack.
+pub(super) fn mask_of(state: &State, service: &Service) -> Mask {
+    let stored = service
+        .stack
+        .as_ref()
+        .and_then(|it| state.variables.get(it));
+    Mask::new(stored.into_iter().flat_map(|it| it.all()))
+}
+
 /// Returns the differences between two definitions of a service, sorted by attribute.
-pub fn differences(before: &ServiceSpec, after: &ServiceSpec) -> Vec<Difference> {
+pub fn differences(before: &ServiceSpec, after: &ServiceSpec, stored: &Mask) -> Vec<Difference> {
     let (mut before, mut after) = (fields(before), fields(after));
-    let mut credentials = Credentials::default();
-    for field in before.values_mut().chain(after.values_mut()) {
-        credentials.hide(&mut field.shown);
+    let mut credentials = Credentials::new(stored);
+    for (name, field) in before.iter_mut().chain(&mut after) {
+        // `ps` shows the image to everybody.
+        if name != "image" {
+            credentials.hide(&mut field.shown);
+        }
     }
     let names: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
     let absent = Field::default();
@@ -179,6 +193,7 @@ fn fields(spec: &ServiceSpec) -> BTreeMap<String, Field> {
             "placement" | "endpoint_mode" | "labels" => {
                 add(&format!("deploy.{field}"), value, None)
             }
+            "node_limit" => add("allowed nodes", value, None),
             "policy" => add("x-wharfie", value, None),
             "content_digest" => add("content of secrets and configs", value, Some(Value::Null)),
             "routes" => {

@@ -28,7 +28,11 @@ pub(super) fn add(plan: &mut Plan, before: &State, commanded: &State, after: &St
             service.replacement = None;
         }
         // After an automatic rollback, the last state no longer shows what was attempted.
-        let attempted = differences(&old.spec, &wanted.spec);
+        let attempted = differences(
+            &old.spec,
+            &wanted.spec,
+            &super::difference::mask_of(before, old),
+        );
         if !attempted.is_empty() {
             service.differences = attempted;
         }

@@ -86,7 +86,7 @@ fn a_changed_network_is_shown_by_its_name_and_options() {
     };
     let before = spec(json!({"network": "front"}));
     let after = spec(json!({"network": "back", "aliases": ["db", "sql"]}));
-    let found = &differences(&before, &after)[0];
+    let found = &differences(&before, &after, &Default::default())[0];
     assert_eq!(found.attribute, "networks");
     assert_eq!(found.before.as_deref(), Some("front"));
     assert_eq!(found.after.as_deref(), Some("back (aliases: db, sql)"));
@@ -96,7 +96,7 @@ fn a_changed_network_is_shown_by_its_name_and_options() {
 fn every_changed_attribute_is_named() {
     let check = |before: Value, after: Value, expected: &[&str]| {
         let spec = |value: Value| serde_json::from_value::<ServiceSpec>(value).unwrap();
-        let found = differences(&spec(before), &spec(after));
+        let found = differences(&spec(before), &spec(after), &Default::default());
         let names: Vec<&str> = found.iter().map(|it| it.attribute.as_str()).collect();
         assert_eq!(names, expected);
     };

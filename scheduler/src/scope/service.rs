@@ -51,8 +51,9 @@ pub(super) fn review(review: &mut Review<'_>, spec: &ServiceSpec) {
         per_replica: _,
         force_update: _,
         is_from_swarm: _,
-        // The leader overwrites it.
+        // The leader overwrites these.
         author: _,
+        node_limit: _,
     } = spec;
     review.about("service", name).plain_name(name);
     if has_namesake(review, name) {

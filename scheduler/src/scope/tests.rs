@@ -486,7 +486,12 @@ fn an_administrators_edit_of_a_scopes_service_is_not_inherited() {
     // `docker service update` begins with the stored definition.
     let mut edit = services("agent v1", &[("agent", &privileged(json!({})))]);
     if let Command::Deploy { stack, .. } = &mut edit {
-        set_author(&scope(""), stack);
+        claim(
+            &State::default(),
+            &scope(""),
+            stack,
+            &mut DeployOptions::default(),
+        );
     }
     check_exposed(&mut world, edit, "agent");
 }

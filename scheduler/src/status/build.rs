@@ -117,6 +117,7 @@ pub fn of(state: &State, stack: &str) -> StackStatus {
             .map(|deployment| DeploymentStatus {
                 number: deployment.number,
                 revision: deployment.revision,
+                by: deployment.by.clone(),
                 services: deployment.affected().cloned().collect(),
                 outcome: deployment.outcome.clone(),
             })

@@ -91,7 +91,7 @@ fn the_files_of_a_project_hide_no_data_and_move_together() {
     let discard = "wharfie volume discard /var/lib/app/data";
     servers.run(discard).succeeds();
 
-    let first = "wharfie run --rm --copy-data=false web /busybox sh -c '! ls /data/db && echo run >/data/db'";
+    let first = "wharfie run --rm --build --copy-data=false web /busybox sh -c '! ls /data/db && echo run >/data/db'";
     servers.run(first).succeeds();
     servers.run("wharfie up -d").succeeds();
     let drain = "wharfie node drain --move-volumes --wait node0";

@@ -38,8 +38,9 @@ pub(super) fn vary(choices: &mut Choices, spec: &mut ServiceSpec, storage: &Stor
         routes: _, labels: _, attach: _,
         // It only changes commands on single containers.
         is_from_swarm: _,
-        // The leader sets it.
+        // The leader sets these.
         author: _,
+        node_limit: _,
     } = spec;
     vary_container(choices, name, Arc::make_mut(container), storage);
     vary_placement(choices, placement);

@@ -57,6 +57,8 @@ enum Suite {
     Bystanders,
     /// RabbitMQ, Redis Sentinel, NATS, MongoDB and Traefik on three hosts
     Clusters,
+    /// Two laptops, a token and a Git source that take turns on one stack
+    Team,
     /// Simulated clusters
     Simulation,
     /// Simulated failovers of a container with a lease
@@ -73,7 +75,7 @@ impl Suite {
         match self {
             Self::ComposeFiles | Self::Container | Self::Leases | Self::Requests => 1,
             Self::Build | Self::Delivery | Self::Bystanders | Self::Fuzz => 2,
-            Self::Compose | Self::Programs | Self::Storage | Self::Traffic => 3,
+            Self::Compose | Self::Programs | Self::Storage | Self::Traffic | Self::Team => 3,
             Self::Chaos | Self::Clusters | Self::Simulation => 5,
         }
     }
@@ -92,6 +94,10 @@ impl Suite {
             Self::Programs => ("programs", "guarantees_hold"),
             Self::Bystanders => ("programs", "bystanders::are_left_alone"),
             Self::Clusters => ("programs", "clusters::keep_their_data"),
+            Self::Team => (
+                "scenarios",
+                "team::turns::the_stack_is_what_the_last_command_meant",
+            ),
             Self::Simulation => ("simulation", "all_invariants_hold_under_faults"),
             Self::Leases => (
                 "simulation",

@@ -26,7 +26,7 @@ use wharfie_sys::tasks;
 use self::body_copy::BodyCopy;
 use self::late_result::LateResult;
 use crate::Context;
-use crate::caller::Caller;
+use crate::caller::{self, Caller};
 use crate::endpoint::{ApiPath, Endpoint, StackEndpoint};
 use crate::query::Params;
 
@@ -46,6 +46,9 @@ impl PendingEntry {
         let caller = request.extensions().get::<Caller>()?;
         let endpoint = endpoint_of(request);
         let mut attempt = describe(caller, endpoint.as_ref());
+        if let Some(author) = caller::author(request.headers()).filter(|_| caller.scope.is_none()) {
+            attempt.user = format!("{author} as {}", attempt.user);
+        }
         let is_upgrade = request.headers().contains_key(header::UPGRADE);
         let is_change = is_upgrade || !request.method().is_safe();
         let is_audited = (endpoint.as_ref()).is_some_and(|it| action::is_audited(it, is_change));
@@ -55,11 +58,14 @@ impl PendingEntry {
             if let Some(name) = name_of(&context.state(), &attempt.target) {
                 attempt.target = name;
             }
-            // A stack's definition and its files are large, and have none of the fields that an entry shows.
+            // A stack's definition and its files are large, and have none of the fields that an entry shows. A variable may be
+            // named like one.
             if !matches!(
                 endpoint,
                 Some(Endpoint::Stack(
-                    StackEndpoint::Deploy { .. } | StackEndpoint::SendFiles { .. }
+                    StackEndpoint::Deploy { .. }
+                        | StackEndpoint::SendFiles { .. }
+                        | StackEndpoint::ChangeVariables { .. }
                 ))
             ) {
                 body = BodyCopy::of(request.body_mut());

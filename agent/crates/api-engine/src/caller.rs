@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use http::HeaderMap;
+use percent_encoding::percent_decode;
+use wharfie_api_types::header::AUTHOR_HEADER;
 use wharfie_api_types::x::audit::ANONYMOUS;
 use wharfie_model::scope::StackScope;
 
@@ -11,6 +13,16 @@ use wharfie_model::scope::StackScope;
 pub const USER_HEADER: &str = "wharfie-user";
 /// Header with the [`Caller::origin`] of such a request.
 pub const ORIGIN_HEADER: &str = "wharfie-origin";
+
+/// Longer than any email address.
+const MAX_AUTHOR_CHARS: usize = 254;
+
+/// Returns the person that a remote client has named.
+pub fn author(headers: &HeaderMap) -> Option<String> {
+    let text = percent_decode(headers.get(AUTHOR_HEADER)?.as_bytes()).decode_utf8_lossy();
+    let printable = text.chars().filter(|c| !c.is_control());
+    Some(String::from_iter(printable.take(MAX_AUTHOR_CHARS))).filter(|it| !it.is_empty())
+}
 
 /// The sender of a request.
 #[derive(Clone, Debug)]

@@ -26,3 +26,7 @@ pub const LOG_GAP_NOTICE: &str = "wharfie: some output is missing here, because 
 
 /// Set by a client that is on another machine than the node, and so cannot see the node's files.
 pub const REMOTE_HEADER: &str = "wharfie-remote";
+
+/// Who is at a remote client, percent-encoded, such as `ann@example.com`. It tells apart people who share an account, and
+/// proves nothing.
+pub const AUTHOR_HEADER: &str = "wharfie-author";

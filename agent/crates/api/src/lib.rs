@@ -57,6 +57,7 @@ pub mod locked;
 pub mod node_repository;
 mod proxy_server;
 mod read_consistency;
+mod redact;
 pub mod remote;
 mod route;
 mod scope;
@@ -128,7 +129,8 @@ pub async fn serve(
         .map(|listener| remote::serve(context.clone(), listener, shutdown.clone()));
     let ui = ui::serve(context.clone(), socket.clone(), shutdown.clone());
     let readers = ui::serve_readers(context.clone(), socket.clone(), shutdown.clone());
-    futures::future::join4(join_all(servers), join_all(remote), ui, readers).await;
+    let domain = ui::serve_domain(context.clone(), socket.clone(), shutdown.clone());
+    tokio::join!(join_all(servers), join_all(remote), ui, domain, readers);
     publisher.abort();
     webhooks.abort();
     if let Some(cleanup) = cleanup {

@@ -58,12 +58,14 @@ pub(crate) fn admit(
     let refuse = |what: String| Err(Refusal::of(scope, what, None).into());
     let endpoint = match permission::of(&endpoint) {
         Permission::Denied => return refuse(format!("`{} {}`", request.method(), endpoint.path())),
-        Permission::Stack(name) if name != scope.stack => return refuse(format!("stack `{name}`")),
+        Permission::Stack(name) if name != scope.stack => {
+            return Err(Refusal::of_other_stack(scope, name).into());
+        }
         Permission::Containers if !has_own_filters(request) => return refuse("this filter".into()),
         Permission::Stack(_) | Permission::Containers | Permission::Handler => endpoint,
         Permission::Container(name, with_id) => with_id(container_id(context, scope, name)?).into(),
         Permission::Image(name) => {
-            let name = image_name::of(scope, name)?;
+            let name = image_name::of(&scope.stack, name)?;
             ImageEndpoint::Inspect { name }.into()
         }
         Permission::Ping => {

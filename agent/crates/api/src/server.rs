@@ -29,12 +29,13 @@ use super::error::{Dialect, EngineError};
 use super::socket::{Socket, SocketStream};
 use super::{Context, docker, route};
 use crate::audit::PendingEntry;
-use crate::caller::Caller;
-use crate::local_client;
+use crate::caller::{Caller, USER_HEADER};
+use crate::endpoint::{Endpoint, StackEndpoint};
 use crate::read_consistency;
 use crate::request::ApiRequest;
 use crate::scope::token::{ConnectionToken, RequestToken};
 use crate::scope::{self, Admitted};
+use crate::{local_client, redact};
 
 /// Grace period for in-flight requests on shutdown. Streams never finish on their own.
 pub(super) const SHUTDOWN_GRACE: Duration = Duration::from_millis(500);
@@ -158,11 +159,22 @@ async fn respond(
 async fn serve(context: Arc<Context>, request: ApiRequest) -> Result<Response<Body>, EngineError> {
     let endpoint = request.endpoint.clone().ok_or(EngineError::NoRoute)?;
     let freshness = read_consistency::ensure(&context, &request, endpoint.policy().state).await?;
+    let is_reader = request.header(USER_HEADER).is_some();
+    let reported = match &endpoint {
+        Endpoint::Stack(StackEndpoint::Deployments { name } | StackEndpoint::Why { name, .. }) => {
+            Some(name.clone())
+        }
+        _ => None,
+    };
     let mut response = match scope::admit(&context, &request, endpoint)? {
         Admitted::Route(endpoint) => route::route(context.clone(), request, endpoint).await?,
         Admitted::Answered(response) => response,
     };
     read_consistency::mark(&context, freshness, &mut response);
+    if is_reader || reported.is_some() {
+        let stack = reported.filter(|_| !is_reader);
+        return redact::response(&context, stack, response).await;
+    }
     Ok(response)
 }
 

@@ -21,7 +21,7 @@
 //! Compose attributes could not guarantee that.
 
 pub mod sandbox;
-mod transcript;
+pub(crate) mod transcript;
 mod worker;
 
 use std::collections::BTreeMap;

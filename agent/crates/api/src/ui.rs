@@ -6,7 +6,8 @@
 //!
 //! Access to the socket is equivalent to root access, and the socket rejects browsers. A
 //! [`Gateway`] is their only way in. The node runs one if the `ui` setting gives an address
-//! ([`serve`]); `wharfie ui` runs another for the user who starts it.
+//! ([`serve`]), and one behind its ingress if the cluster has a domain for it ([`serve_domain`]);
+//! `wharfie ui` runs another for the user who starts it.
 //!
 //! | module | what it does |
 //! |---|---|
@@ -31,6 +32,7 @@ use tokio::net::{TcpListener, UnixStream};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use wharfie_compose::settings::UiSettings;
+use wharfie_model::http_route::{INGRESS_PORTS, UI_BACKEND};
 use wharfie_model::node::Role;
 use wharfie_sys::body::Body;
 use wharfie_sys::clock::wall_time;
@@ -52,7 +54,7 @@ use self::gateway::{GatewayConfig, StackTokens, TokenUse};
 const OPEN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Name and content of each file.
-const FILES: [(&str, &str); 18] = [
+const FILES: [(&str, &str); 19] = [
     ("index.html", include_str!("ui/page/index.html")),
     ("style.css", include_str!("ui/page/style.css")),
     ("icon.svg", include_str!("ui/page/icon.svg")),
@@ -61,6 +63,7 @@ const FILES: [(&str, &str); 18] = [
     ("audit.js", include_str!("ui/page/audit.js")),
     ("charts.js", include_str!("ui/page/charts.js")),
     ("confirm.js", include_str!("ui/page/confirm.js")),
+    ("deployments.js", include_str!("ui/page/deployments.js")),
     ("dom.js", include_str!("ui/page/dom.js")),
     ("events.js", include_str!("ui/page/events.js")),
     ("format.js", include_str!("ui/page/format.js")),
@@ -170,6 +173,56 @@ pub(super) async fn serve(context: Arc<Context>, socket: PathBuf, shutdown: Canc
     gateway.serve(listener, shutdown).await;
 }
 
+/// Serves this node's ingress while the cluster has a domain for the web UI, until shutdown.
+pub(super) async fn serve_domain(
+    context: Arc<Context>,
+    socket: PathBuf,
+    shutdown: CancellationToken,
+) {
+    let domain_of = |state: &State| state.cluster.as_ref()?.settings.ui_domain.clone();
+    let mut states = context.watch();
+    while context.membership.role() != Some(Role::Worker) {
+        let domain = domain_of(&states.borrow_and_update());
+        let end = shutdown.child_token();
+        let serving = async {
+            let Some(domain) = domain.clone() else {
+                return end.cancelled().await;
+            };
+            let gateway = Gateway::new(GatewayConfig {
+                port: INGRESS_PORTS[1],
+                hosts: vec![domain],
+                token_use: TokenUse::Often,
+                stack_token: stack_tokens(&context),
+                is_behind_ingress: true,
+                ..gateway_config(&context, socket.clone())
+            });
+            gateway.serve(bind_backend().await, end.clone()).await;
+        };
+        let changed = states.wait_for(|state| domain_of(state) != domain);
+        let has_changed = tokio::select! {
+            () = serving => false,
+            () = shutdown.cancelled() => false,
+            has_changed = changed.map(|it| it.is_ok()) => has_changed,
+        };
+        end.cancel();
+        if !has_changed {
+            return;
+        }
+    }
+}
+
+async fn bind_backend() -> TcpListener {
+    loop {
+        match host_network::run(TcpListener::bind(UI_BACKEND)).await {
+            Ok(listener) => return listener,
+            Err(error) => {
+                tracing::warn!(address = %UI_BACKEND, %error, "cannot serve the web UI; retrying")
+            }
+        }
+        sleep(OPEN_INTERVAL).await;
+    }
+}
+
 /// Serves token-authenticated programs on the socket in the `read-only-socket` setting, if any,
 /// until shutdown.
 pub(super) async fn serve_readers(
@@ -199,6 +252,7 @@ fn gateway_config(context: &Context, socket: PathBuf) -> GatewayConfig {
         port: 0,
         hosts: Vec::new(),
         tls: None,
+        is_behind_ingress: false,
         token_use: TokenUse::Never,
         recorder: Some(context.audit.recorder().clone()),
         stack_token: Box::new(|_| None),

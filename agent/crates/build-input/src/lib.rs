@@ -47,5 +47,5 @@ pub use context::{
 };
 pub use error::{InvalidRequest, ReceiveError};
 pub use limits::{LimitError, requested_limits, set_limit};
-pub use request::{BuildRequest, Confinement, answer, base_names, remote_names};
+pub use request::{BuildRequest, Confinement, DelegatedBuild, answer, base_names, remote_names};
 pub use sent_context::{compare as compare_context, list_context};

@@ -13,6 +13,7 @@ use wharfie_image::annotations::Annotations;
 use wharfie_image::{Credentials, Image, Platform};
 use wharfie_model::container::{HostAddress, Resources, Ulimit};
 use wharfie_model::content::SecretBytes;
+use wharfie_model::image::BuildOrigin;
 use wharfie_model::scope::StackScope;
 use wharfie_syntax::diagnostic::Color;
 use wharfie_syntax::source_url::SourceUrl;
@@ -36,6 +37,9 @@ pub struct BuildRequest {
     /// Contents of the `.dockerignore` file.
     pub ignore: String,
     pub tags: Vec<String>,
+    /// The stack for whose service the image is built.
+    pub stack: Option<String>,
+    pub origin: BuildOrigin,
     pub target: Option<String>,
     pub args: BTreeMap<String, String>,
     pub labels: BTreeMap<String, String>,
@@ -90,8 +94,21 @@ pub struct BuildRequest {
     pub confinement: Option<Confinement>,
 }
 
+/// A scope's build that a manager has admitted, for the node that runs it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct DelegatedBuild {
+    pub request: BuildRequest,
+    pub confinement: Confinement,
+    /// The base images to pull from the manager: for each name, the image IDs by platform.
+    pub images: BTreeMap<String, BTreeMap<String, String>>,
+    /// The client's `X-Registry-Config`.
+    pub registry_auth: Option<String>,
+}
+
 /// What a build may use, if its client is not an administrator.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Confinement {
     /// Builds share cached steps and cache mounts only within its stack.
     pub scope: StackScope,
@@ -102,6 +119,11 @@ pub struct Confinement {
 }
 
 impl BuildRequest {
+    /// Returns whether the user wants steps to run again although the cache has them.
+    pub fn is_uncached(&self) -> bool {
+        self.no_cache || !self.no_cache_filter.is_empty()
+    }
+
     /// Returns the hostname for steps, if the user set one.
     pub fn hostname(&self) -> Option<&str> {
         self.args

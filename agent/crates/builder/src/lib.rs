@@ -13,6 +13,7 @@
 //! | [`solve`] | runs the steps of a plan, or takes them from the cache |
 //! | [`solved`], [`used_layers`] | the outcome of the steps, and the layers that they use |
 //! | [`key`] | computes the cache key, which determines when a step runs again |
+//! | [`inputs`] | identifies what an image was built from |
 //! | [`remote_cache`] | caches in registries and directories |
 //! | [`prune`] | measures and prunes the cache |
 //! | [`lookup`] | selects the steps that must run when remote caches provide some results |
@@ -76,8 +77,10 @@ use wharfie_dockerfile::{Dockerfile, diagnostics};
 use wharfie_image::config::check_layer_count;
 use wharfie_image::{Durability, Image, ImageError, Images, Platform, Reference};
 use wharfie_model::container::PullPolicy;
+use wharfie_model::image::BuildRecord;
 use wharfie_runtime::KeptShimCgroup;
 use wharfie_syntax::diagnostic::Severity;
+use wharfie_sys::clock::wall_time;
 use wharfie_sys::tasks;
 
 use self::cache_mount::CacheRequest;
@@ -100,6 +103,7 @@ mod download_cache;
 mod entry;
 mod error;
 mod export;
+mod inputs;
 mod key;
 pub mod large_context;
 mod lookup;
@@ -220,7 +224,23 @@ impl Builder {
             solving.push(self.solve(&file, build, &imports));
         }
         let solved = try_join_all(solving).await?;
+        let former = (request.tags.first()).and_then(|name| self.images.former_build(name));
         let built = self.export(&request, &builds, &solved, &names).await?;
+        let mut inputs = None;
+        if let Some(stack) = request.stack.clone() {
+            inputs = inputs::digest(&self.images, &builds, &solved);
+            let (id, is_uncached) = (built.image.id, request.is_uncached());
+            let former = former.as_ref().map(|(other, it)| (it, *other == id));
+            let record = BuildRecord::new(
+                stack,
+                request.origin.clone(),
+                inputs.clone(),
+                is_uncached,
+                former,
+                wall_time(),
+            );
+            self.images.record_build(id, record).await?;
+        }
         self.export_caches(&request, &solved, &imports, &reporter)
             .await?;
         reporter.send(BuildEvent::Built {
@@ -231,6 +251,7 @@ impl Builder {
             images: (built.platforms.iter())
                 .map(|image| image.id.to_string())
                 .collect(),
+            inputs,
         });
         Ok(built)
     }
@@ -286,6 +307,7 @@ impl Builder {
             // The step's own error is more informative, for example on a full disk.
             let solved = solved.and_then(|diff_ids| Ok(cached.map(|()| diff_ids)?));
             let (created, exported) = (solver.created(), solver.exported());
+            let read_files = solver.read_files();
             drop(solver);
             match solved {
                 Err(BuildError::BrokenCache { name, reason }) => {
@@ -298,6 +320,7 @@ impl Builder {
                         diff_ids: solved?,
                         created,
                         exported,
+                        read_files,
                     });
                 }
             }

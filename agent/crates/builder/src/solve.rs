@@ -40,6 +40,7 @@ use super::lookup::Origin;
 use super::remote_cache::Imports;
 use super::reporter::Reporter;
 use super::sandbox::UsedSandboxes;
+use super::solved::ReadFiles;
 use super::source::Source;
 use super::step_output::StepOutput;
 use super::used_layers::UsedLayers;
@@ -85,6 +86,7 @@ pub(super) struct Solver<'a> {
     exported: Mutex<CachedSteps>,
     /// The times at which steps ran, perhaps in an earlier build.
     created: Mutex<BTreeMap<StepId, String>>,
+    read_files: Mutex<Option<ReadFiles>>,
 }
 
 impl Drop for Solver<'_> {
@@ -144,6 +146,7 @@ impl<'a> Solver<'a> {
             finished: Mutex::default(),
             exported: Mutex::default(),
             created: Mutex::default(),
+            read_files: Mutex::default(),
         }
     }
 
@@ -152,6 +155,7 @@ impl<'a> Solver<'a> {
         let graph = &self.plan.graph;
         let known = self.known_results().await;
         let selected = self.select(&known);
+        *self.read_files.lock() = known.is_empty().then(ReadFiles::new);
         let mut done: HashMap<StepId, Files> = HashMap::new();
         let mut waiting: Vec<StepId> = graph.node_indices().collect();
         waiting.retain(|id| selected.contains_key(id));
@@ -242,6 +246,10 @@ impl<'a> Solver<'a> {
     /// Returns the time at which each step ran (RFC 3339).
     pub(super) fn created(&self) -> BTreeMap<StepId, String> {
         self.created.lock().clone()
+    }
+
+    pub(super) fn read_files(&self) -> Option<ReadFiles> {
+        self.read_files.lock().clone()
     }
 
     /// Keeps the result of a step for the cache and for the history.

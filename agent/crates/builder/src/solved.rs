@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 use wharfie_dockerfile::plan::StepId;
 use wharfie_image::{CachedSteps, Digest};
 
+pub(super) type ReadFiles = BTreeMap<StepId, Vec<String>>;
+
 /// The outcome of a build's steps.
 pub(super) struct Solved {
     /// The result's layers, bottom layer first.
@@ -14,4 +16,6 @@ pub(super) struct Solved {
     pub(super) created: BTreeMap<StepId, String>,
     /// The steps for an exported cache.
     pub(super) exported: CachedSteps,
+    /// The digests of the files that each step has read from outside of the build. `None` if steps were imported instead.
+    pub(super) read_files: Option<ReadFiles>,
 }

@@ -32,6 +32,8 @@ pub enum ClusterError {
     HasPlugin { name: String },
     #[error("this host still has source {name}")]
     HasSource { name: String },
+    #[error("this host still has variables of stack {stack}")]
+    HasVariables { stack: String },
     #[error("this host is not empty: it has {found}")]
     NotEmpty { found: String },
     #[error("cannot use the state of the backup")]
@@ -106,6 +108,9 @@ impl ClusterError {
             Self::HasPlugin { .. } => Some(
                 "Remove it with `wharfie plugin rm --force`, which keeps the data in its storage. Then install it in the cluster, and create its volumes again.".into(),
             ),
+            Self::HasVariables { .. } => {
+                Some("Remove them with `wharfie env rm`, and set them in the cluster.".into())
+            }
             Self::HasSource { .. } => {
                 Some("Remove it with `wharfie source rm`, and add it to the cluster.".into())
             }

@@ -485,6 +485,10 @@ fn ensure_no_workloads(state: &State) -> Result<(), ClusterError> {
         if let Some(name) = state.sources.keys().next().cloned() {
             return Err(ClusterError::HasSource { name });
         }
+        if let Some(row) = state.variables.values().find(|it| !it.values.is_empty()) {
+            let stack = row.stack.clone();
+            return Err(ClusterError::HasVariables { stack });
+        }
         let plugin = state.plugins.keys().next().cloned();
         return plugin.map_or(Ok(()), |name| Err(ClusterError::HasPlugin { name }));
     }

@@ -50,6 +50,10 @@ impl Membership {
         let counts = [
             ("stack", state.stacks.len()),
             ("source", state.sources.len()),
+            (
+                "variable",
+                state.variables.values().map(|it| it.values.len()).sum(),
+            ),
             ("container", containers),
             ("volume", state.volumes.len()),
             ("plugin", state.plugins.len()),

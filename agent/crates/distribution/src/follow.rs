@@ -89,6 +89,8 @@ fn following(state: &State) -> impl Iterator<Item = (&Arc<Service>, Duration)> {
     let services = state.services.values();
     services
         .filter(move |service| service.removal.is_none() && !is_stopped(state, service))
+        // A scope may give its build any name, and has not been admitted to the registry's image of that name.
+        .filter(|service| (service.spec.container.pin.iter()).all(|pin| pin.stored_as.is_none()))
         .filter_map(|service| Some((service, service.spec.policy.follow?)))
         .filter(move |(service, _)| !exited::is_done(state, service))
 }

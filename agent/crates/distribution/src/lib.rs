@@ -72,7 +72,7 @@ use tokio::sync::{Semaphore, watch};
 use wharfie_cluster::Membership;
 use wharfie_cluster::peer::{Caller, Handler, RequiredRole, Router};
 use wharfie_image::{Digest, Image, ImageError, Images, Platform, Reference};
-use wharfie_model::image::{ImagePin, ResolvedImage, registry_of};
+use wharfie_model::image::{BuildRecord, ImagePin, ResolvedImage, registry_of};
 use wharfie_sys::body::Body;
 use wharfie_sys::time_format::unix_seconds;
 
@@ -135,6 +135,8 @@ pub struct LocalImage {
     /// A digest of the layers and the settings. Unlike the ID, it is the same for two imports of one archive.
     #[serde(default)]
     pub content: String,
+    #[serde(default)]
+    pub build: Option<BuildRecord>,
 }
 
 impl LocalImage {
@@ -265,6 +267,7 @@ impl PeerImages {
             content: Digest::of(content.as_bytes()).to_string(),
             pin: pin_of(&self.images, image, name),
             updated: image.updated,
+            build: self.images.build_record(&image.id),
             pushed: self.images.pushed_at(name),
             is_cached: self.images.is_cached(&image.id)
                 && !self.images.second_copies().contains_key(&image.id),
@@ -297,5 +300,7 @@ pub fn pin_of(images: &Images, image: &Image, text: &str) -> ImagePin {
             .map(ToString::to_string),
         variants: images.variants(image, text, by_digest),
         volumes: image.config.defaults.volumes.clone(),
+        inputs: images.build_record(&image.id).and_then(|it| it.inputs),
+        stored_as: None,
     }
 }

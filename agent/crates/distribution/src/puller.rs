@@ -93,6 +93,8 @@ impl Puller {
     /// [`ErrorKind::NotFound`] with the policy `never`, and when no other node and no registry has it;
     /// [`ImageError::Refused`] if the node's [`ImagePolicy`] forbids it.
     pub async fn ensure(&self, request: ImageRequest<'_>) -> Result<Arc<Image>, ImageError> {
+        let image = (request.pin).map_or(request.image, |pin| pin.stored_name(request.image));
+        let request = ImageRequest { image, ..request };
         if self.policy.rules.is_empty() {
             return self.find_or_pull(request).await;
         }

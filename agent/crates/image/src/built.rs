@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use wharfie_dockerfile::image::ImageDocument;
+use wharfie_model::image::BuildRecord;
 use wharfie_model::sorted_json;
 use wharfie_sys::tasks::blocking;
 
@@ -19,7 +20,7 @@ use super::manifest::{Descriptor, manifest_type, oci_manifest};
 use super::metadata::{LayerRecord, LayerRecords, MetadataStore, StepRecord};
 use super::pull::now;
 use super::store::failed;
-use super::{DeferredContents, Digest, Durability, Image, ImageError, Images, Reference};
+use super::{DeferredContents, Digest, Durability, Image, ImageError, ImageId, Images, Reference};
 
 /// Maximum number of cached steps. The oldest are evicted first.
 const MAX_CACHED_STEPS: usize = 2000;
@@ -41,6 +42,30 @@ impl Images {
     /// Keeps new layers from garbage collection, and all layers from deduplication, for as long as the guard lives.
     pub async fn keep_layers(&self) -> tokio::sync::RwLockReadGuard<'_, ()> {
         self.gc_lock.read().await
+    }
+
+    /// Returns what is known about an image that was built for a service.
+    pub fn build_record(&self, id: &ImageId) -> Option<BuildRecord> {
+        self.view().metadata.images.get(id)?.build.clone()
+    }
+
+    /// Returns the image with this name and its record, before a build takes the name.
+    pub fn former_build(&self, name: &str) -> Option<(ImageId, BuildRecord)> {
+        let id = self.resolve(name).ok()?.id;
+        Some((id, self.build_record(&id)?))
+    }
+
+    /// Stores the record of an image that was just built.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ImageError::Store`] if the metadata cannot be written.
+    pub async fn record_build(&self, id: ImageId, build: BuildRecord) -> Result<(), ImageError> {
+        self.update(move |metadata| {
+            (metadata.images.entry(id)).and_modify(|record| record.build = Some(build));
+            Ok(())
+        })
+        .await
     }
 
     /// Returns the descriptions of layers that images have.

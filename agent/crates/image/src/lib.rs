@@ -283,10 +283,9 @@ impl RemoteImage {
     /// Returns the pin with which every node gets this image for its platform.
     pub fn into_pin(self) -> ImagePin {
         ImagePin {
-            id: self.id.to_string(),
-            digest: Some(self.digest.to_string()),
             variants: self.variants,
             volumes: self.volumes,
+            ..ImagePin::new(self.id.to_string(), Some(self.digest.to_string()))
         }
     }
 }

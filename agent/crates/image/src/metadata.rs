@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use wharfie_model::id::NodeId;
+use wharfie_model::image::BuildRecord;
 
 use super::digest::Digest;
 use super::error::ImageError;
@@ -67,6 +68,9 @@ pub(crate) struct ImageRecord {
     pub(crate) is_cached: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) second_copy: Option<SecondCopy>,
+    /// Set if it was built for a service.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) build: Option<BuildRecord>,
 }
 
 /// Marks an image that this node keeps in case another node is lost.

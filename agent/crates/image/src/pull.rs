@@ -394,6 +394,7 @@ impl Images {
             updated: now(),
             is_cached: false,
             second_copy: None,
+            build: None,
         };
         self.update(move |metadata| {
             metadata.layers.extend(known);

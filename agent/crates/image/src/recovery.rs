@@ -50,6 +50,7 @@ pub(super) fn rebuild(
             updated: modified(&store.blob_path(digest)),
             is_cached: false,
             second_copy: None,
+            build: None,
         };
         metadata.images.insert(manifest.config.digest, record);
     }

@@ -246,6 +246,16 @@ impl Request<'_> {
                     self.field("node")
                 )
             }
+            (_, ["stacks", stack, "variables"]) => {
+                format!("change the variables of project {stack}")
+            }
+            (_, [kind @ ("secrets" | "configs")]) => {
+                format!(
+                    "replace {} {}",
+                    kind.trim_end_matches('s'),
+                    self.field("Name")
+                )
+            }
             (_, ["sources"]) => format!("add source {}", self.field("name")),
             (_, ["sources", name, verb]) => format!("{verb} source {name}"),
             ("PUT", ["repository"]) => "set the backup repository".to_owned(),

@@ -48,7 +48,7 @@ use tokio::net::{TcpStream, UnixStream};
 use wharfie_api_types::docker::ErrorResponse;
 use wharfie_api_types::header::CONFIRM_END_HEADER;
 use wharfie_api_types::header::OWN_USER_AGENT;
-use wharfie_api_types::header::{REMOTE_HEADER, SCOPE_HEADER, STALE_HEADER};
+use wharfie_api_types::header::{AUTHOR_HEADER, REMOTE_HEADER, SCOPE_HEADER, STALE_HEADER};
 use wharfie_output as output;
 use wharfie_sys::error_chain::ErrorChain;
 use wharfie_sys::tls_files::ClientProof;
@@ -161,7 +161,7 @@ impl ApiError {
                 error.hint(address)
             }
             Endpoint::Https { .. } => {
-                "The manager needs the `ui` setting, and WHARFIE_TOKEN must be set. To trust a private certificate, pass its file or its CA's with --tlscacert.".to_owned()
+                "The cluster needs `cluster update --ui-domain`, or the manager its `ui` setting, and WHARFIE_TOKEN must be set. To trust a private certificate, pass its file or its CA's with --tlscacert.".to_owned()
             }
             Endpoint::Tls { .. } if cause.kind() == io::ErrorKind::InvalidInput => {
                 "Specify the files with --tlscacert, --tlscert and --tlskey, or their directory in DOCKER_CERT_PATH.".to_owned()
@@ -261,6 +261,7 @@ pub struct Client {
     is_dry_run: bool,
     is_verbose: bool,
     notice: Option<Notice>,
+    author: Option<HeaderValue>,
 }
 
 impl Client {
@@ -271,6 +272,7 @@ impl Client {
             is_dry_run: false,
             is_verbose: false,
             notice: None,
+            author: None,
         }
     }
 
@@ -286,6 +288,17 @@ impl Client {
     /// Prints the notice before the first request that changes anything.
     pub fn with_notice(self, notice: Option<Notice>) -> Self {
         Self { notice, ..self }
+    }
+
+    /// Tells the node who is at this client, for the history and the audit log.
+    pub fn with_author(self, author: &str) -> Self {
+        let author = HeaderValue::from_str(&escape(author)).ok();
+        Self { author, ..self }
+    }
+
+    /// Returns whether the node is on another machine, as far as the address tells.
+    pub fn is_remote(&self) -> bool {
+        !matches!(self.endpoint, Endpoint::Unix(_))
     }
 
     pub fn is_dry_run(&self) -> bool {
@@ -584,9 +597,18 @@ impl Client {
                 request.uri().path()
             ));
         }
-        if !matches!(self.endpoint, Endpoint::Unix(_)) {
+        if let Some(author) = self.author.clone() {
+            request.headers_mut().insert(AUTHOR_HEADER, author);
+        }
+        if self.is_remote() {
             let yes = HeaderValue::from_static("1");
             request.headers_mut().insert(REMOTE_HEADER, yes);
+        }
+        // An ingress routes by the name.
+        if let Endpoint::Https { address, .. } = &self.endpoint
+            && let Ok(host) = HeaderValue::from_str(address)
+        {
+            request.headers_mut().insert(HOST, host);
         }
         if let Some(token) = token() {
             request.headers_mut().insert(AUTHORIZATION, token);

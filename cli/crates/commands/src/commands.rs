@@ -6,7 +6,7 @@ use clap::Subcommand;
 use self::unsupported::Unsupported;
 use crate::daemon::Daemon;
 pub(crate) use crate::error::CommandResult;
-use crate::project::Context;
+use crate::project::{Context, Need};
 
 pub(crate) mod agent;
 mod alert;
@@ -25,6 +25,7 @@ mod cp;
 mod create;
 mod dashboard;
 mod down;
+mod env;
 mod events;
 mod exec;
 mod export;
@@ -104,6 +105,7 @@ pub(crate) enum Command {
     Scale(scale::Args),
     Job(job::Args),
     Source(source::Args),
+    Env(env::Args),
     Build(build::Args),
     Pull(pull::Args),
     Push(push::Args),
@@ -164,6 +166,52 @@ pub(crate) enum Command {
 }
 
 impl Command {
+    /// Returns how much the command depends on the variables that the cluster stores for the project. `publish` must not have them.
+    fn need(&self) -> Option<Need> {
+        Some(match self {
+            Self::Up(args) if args.plan_file.is_some() => Need::ToSelect,
+            Self::Build(args) if args.check || args.print => Need::ToShow,
+            Self::Up(_)
+            | Self::Create(_)
+            | Self::Scale(_)
+            | Self::Run(_)
+            | Self::Plan(_)
+            | Self::Build(_)
+            | Self::Pull(_)
+            | Self::Push(_)
+            | Self::Watch(_) => Need::Required,
+            Self::Config(_) | Self::Check(_) => Need::ToShow,
+            Self::Down(_)
+            | Self::Start(_)
+            | Self::Stop(_)
+            | Self::Restart(_)
+            | Self::Kill(_)
+            | Self::Rm(_) => Need::ToSelect,
+            Self::Ps(_)
+            | Self::Logs(_)
+            | Self::Exec(_)
+            | Self::Attach(_)
+            | Self::Cp(_)
+            | Self::Pause(_)
+            | Self::Unpause(_)
+            | Self::Rollout(_)
+            | Self::Rollback(_)
+            | Self::Job(_)
+            | Self::Images(_)
+            | Self::Port(_)
+            | Self::PortForward(_)
+            | Self::Top(_)
+            | Self::Stats(_)
+            | Self::Wait(_)
+            | Self::Why(_)
+            | Self::Events(_)
+            | Self::Volumes(_)
+            | Self::Export(_)
+            | Self::Commit(_) => Need::ForNames,
+            _ => return None,
+        })
+    }
+
     /// Runs the command. `command_line` describes all commands, for completion.
     pub(crate) async fn run(
         self,
@@ -171,6 +219,9 @@ impl Command {
         daemon: &dyn Daemon,
         command_line: fn() -> clap::Command,
     ) -> CommandResult {
+        if let Some(need) = self.need() {
+            context.ask_cluster(need).await?;
+        }
         match self {
             Self::Up(args) => args.run(context).await,
             Self::Down(args) => args.run(context).await,
@@ -190,6 +241,7 @@ impl Command {
             Self::Scale(args) => args.run(context).await,
             Self::Job(args) => args.run(context).await,
             Self::Source(args) => args.run(context).await,
+            Self::Env(args) => args.run(context).await,
             Self::Pull(args) => args.run(context).await,
             Self::Config(args) => args.run(context).await,
             Self::Check(args) => args.run(context),

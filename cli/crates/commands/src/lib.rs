@@ -37,9 +37,9 @@ use clap::CommandFactory as _;
 use tokio::runtime::Builder;
 use wharfie_output::{self as output, terminal};
 use wharfie_workflows::{
-    args, build, contexts, converge, deploy, docker, docker_config, download, error, exec_session,
-    hosts, image_pull, log, nodes, operation, plan, progress, project, settings, systemd, tls,
-    unclean_stops,
+    args, build, consent, contexts, converge, deploy, docker, docker_config, download, error,
+    exec_session, hosts, image_pull, log, nodes, operation, plan, progress, project, settings,
+    systemd, tls, unclean_stops,
 };
 
 use crate::cli::Cli;

@@ -3,7 +3,7 @@
 //! The kernel confines the paths of a fetched project to its directory (`openat2`,
 //! `RESOLVE_BENEATH`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -14,8 +14,9 @@ use nix::errno::Errno;
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 use parking_lot::Mutex;
 use wharfie_compose::{FetchError, Fetched, Files, Remote};
+use wharfie_model::commit::COMMIT_VARIABLE;
 
-use crate::remote;
+use crate::{checkout, remote};
 
 /// File size limit, far above what a Compose file needs. It guards against accidentally naming a
 /// video or a device such as `/dev/zero`.
@@ -38,11 +39,17 @@ pub struct Disk {
     insecure_registries: Vec<String>,
     /// Cached results of this command's fetches, so that a branch cannot change between them.
     fetched: Mutex<Vec<(Remote, Fetched)>>,
+    not_checked_in: Mutex<BTreeSet<PathBuf>>,
     /// What has been read from pipes, which would be empty the second time.
     piped: Mutex<BTreeMap<PathBuf, Vec<u8>>>,
 }
 
 impl Disk {
+    /// Returns the paths for which [`Files::is_checked_in`] has been false.
+    pub fn not_checked_in(&self) -> BTreeSet<PathBuf> {
+        self.not_checked_in.lock().clone()
+    }
+
     /// Creates a reader. `environment` configures the cache directory and which remotes are
     /// allowed.
     pub fn new(environment: BTreeMap<String, String>, insecure_registries: Vec<String>) -> Self {
@@ -50,6 +57,7 @@ impl Disk {
             environment,
             insecure_registries,
             fetched: Mutex::default(),
+            not_checked_in: Mutex::default(),
             piped: Mutex::default(),
         }
     }
@@ -109,6 +117,18 @@ impl Files for Disk {
 
     fn is_file(&self, path: &Path) -> bool {
         path.is_file()
+    }
+
+    fn is_checked_in(&self, path: &Path) -> io::Result<bool> {
+        let is_fetched = (self.fetched.lock().iter()).any(|(_, it)| path.starts_with(&it.root));
+        // These have nothing but the files of one commit.
+        let is_export = is_fetched
+            || self.environment.contains_key(COMMIT_VARIABLE) && !checkout::is_in_repository(path);
+        let is_checked_in = path.exists() && (is_export || checkout::is_tracked(path)?);
+        if !is_checked_in {
+            self.not_checked_in.lock().insert(path.to_owned());
+        }
+        Ok(is_checked_in)
     }
 
     fn fetch(&self, remote: &Remote) -> Result<Fetched, FetchError> {

@@ -2,6 +2,7 @@
 //!
 //! | module | what it does |
 //! |---|---|
+//! | [`checkout`] | asks Git about the user's files |
 //! | [`disk`] | reads local and fetched files |
 //! | [`read_once`] | keeps files the same between two loads |
 //! | [`remote`] | fetches files into the user's cache |
@@ -21,6 +22,7 @@
 //! ```
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+pub mod checkout;
 pub mod disk;
 pub mod read_once;
 pub mod remote;

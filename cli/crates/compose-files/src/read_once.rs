@@ -50,6 +50,10 @@ impl Files for ReadOnce<'_> {
         self.files.is_file(path)
     }
 
+    fn is_checked_in(&self, path: &Path) -> io::Result<bool> {
+        self.files.is_checked_in(path)
+    }
+
     fn fetch(&self, remote: &Remote) -> Result<Fetched, FetchError> {
         self.files.fetch(remote)
     }

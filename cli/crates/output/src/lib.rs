@@ -25,11 +25,13 @@
 use std::borrow::Cow;
 use std::io::{self, IsTerminal};
 use std::os::fd::{AsFd, BorrowedFd};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::Signal;
+use wharfie_model::variables::Mask;
 use wharfie_syntax::diagnostic::Color;
 
 pub mod printable;
@@ -40,6 +42,7 @@ mod units;
 pub use units::{age, timestamp};
 pub use wharfie_syntax::human::{binary_size, decimal_size, decimal_sum, duration};
 
+static MASK: OnceLock<Mask> = OnceLock::new();
 static HAS_LOST_RESULTS: AtomicBool = AtomicBool::new(false);
 
 /// Returns whether a write to standard output has failed.
@@ -78,7 +81,20 @@ pub fn would(change: impl AsRef<str>) {
 
 /// Writes a line with a message to standard error.
 pub fn note(text: impl AsRef<str>) {
-    raw_stderr(format!("{}\n", printable::colored(text.as_ref())).as_bytes());
+    raw_stderr(format!("{}\n", printable::colored(&masked(text.as_ref()))).as_bytes());
+}
+
+/// Hides these values in all later messages, unless a person is reading them: a log outlives the command.
+pub fn hide_in_messages(mask: Mask) {
+    if !stderr_is_terminal() {
+        MASK.get_or_init(|| mask);
+    }
+}
+
+/// Returns a text without the values that [`hide_in_messages`] has named.
+pub fn masked(text: &str) -> Cow<'_, str> {
+    MASK.get()
+        .map_or(text.into(), |mask| mask.apply(text).into())
 }
 
 /// Writes part of a potentially endless stream, such as a container's output, to standard output.

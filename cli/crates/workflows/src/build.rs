@@ -44,6 +44,8 @@ pub struct Built {
     pub manifest: ManifestDescriptor,
     /// Image IDs for all platforms.
     pub images: Vec<String>,
+    /// For the image of a service: a digest of all that it was built from.
+    pub inputs: Option<String>,
 }
 
 /// Builds one image. `name` identifies it in the progress output of multiple builds, and is empty
@@ -84,6 +86,7 @@ pub async fn build(
                 names,
                 manifest,
                 images,
+                inputs,
             } => {
                 progress.built(name, &id, &names);
                 built = Some(Built {
@@ -91,6 +94,7 @@ pub async fn build(
                     names,
                     manifest,
                     images,
+                    inputs,
                 });
             }
             BuildEvent::Error {

@@ -214,6 +214,19 @@ impl ContextStore {
         self.change(|stored| stored.current = current)
     }
 
+    /// Renames one of wharfie's own contexts. If it is the current one, it stays so.
+    pub fn rename(&mut self, old: &str, new: &str) -> Result<(), CliError> {
+        check_name(new)?;
+        self.change(|stored| {
+            let definition = stored.contexts.remove(old);
+            (stored.contexts).extend(definition.map(|it| (new.to_owned(), it)));
+            if stored.current.as_deref() == Some(old) {
+                stored.current = Some(new.to_owned());
+            }
+        })?;
+        self.remove(old)
+    }
+
     /// Removes one of wharfie's own contexts. If it was the current one, [`DEFAULT`] takes its place.
     pub fn remove(&mut self, name: &str) -> Result<(), CliError> {
         self.change(|stored| {

@@ -6,6 +6,7 @@ pub mod orphans;
 pub mod pending;
 pub mod prefetch;
 pub mod project_files;
+pub mod review;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;

@@ -107,6 +107,11 @@ impl CliError {
         self
     }
 
+    /// Returns the message without the hint, for a warning about a failure that does not end the command.
+    pub fn reason(&self) -> String {
+        (self.cause.as_ref()).map_or_else(String::new, |cause| format!("{cause:#}"))
+    }
+
     /// Prints the error, and returns the exit code.
     pub fn report(&self, color: Color) -> u8 {
         if self.is_dry_run() {

@@ -12,6 +12,7 @@
 //! | [`hosts`] | sets up and upgrades hosts over ssh |
 //! | [`log`], [`exec_session`] | prints logs, and runs interactive sessions |
 //! | [`settings`], [`systemd`] | the files and the service of this host's node |
+//! | [`consent`] | asks before a change that is hard to undo |
 //! | [`error`] | errors, hints and exit codes |
 //!
 //! This crate knows no command, and never depends on the node. `wharfie-commands` parses the command line and combines the steps.
@@ -19,6 +20,7 @@
 
 pub mod args;
 pub mod build;
+pub mod consent;
 pub mod contexts;
 pub mod converge;
 pub mod deploy;

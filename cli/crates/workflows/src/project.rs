@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! -f │ COMPOSE_FILE │ discovery ─► files ─┐
-//! environment over .env ──────────────────┼─► wharfie_compose::load ─► Project
+//! environment over cluster over .env ─────┼─► wharfie_compose::load ─► Project
 //! --profile │ COMPOSE_PROFILES ───────────┘
 //! ```
 //!
@@ -10,6 +10,7 @@
 //! the files only for their context.
 
 mod destination;
+mod preflight;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -19,6 +20,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use nix::unistd::{gethostname, getuid};
 use scheduler::control_plane::command::Dependencies;
 use wharfie_client::{ApiError, Client, Endpoint, node};
 use wharfie_compose::{
@@ -27,13 +29,15 @@ use wharfie_compose::{
 };
 use wharfie_compose_files::disk::{self, Disk};
 use wharfie_compose_files::read_once::ReadOnce;
-use wharfie_compose_files::remote;
+use wharfie_compose_files::{checkout, remote};
 use wharfie_output as output;
 use wharfie_syntax::diagnostic::Color;
 use wharfie_syntax::diagnostic::Diagnostic;
 use wharfie_syntax::source_url::redact_urls;
 
 use self::destination::Destination;
+use self::preflight::Known;
+pub use self::preflight::Need;
 use crate::args::{Ansi, Global, ProgressMode};
 use crate::docker_config;
 use crate::error::CliError;
@@ -56,6 +60,9 @@ pub struct Context {
     /// The context that the Compose files name, once they have been loaded.
     file_context: OnceLock<FileContext>,
     destination: OnceLock<Destination>,
+    /// What the cluster knows about the project, if the command has asked.
+    known: OnceLock<Known>,
+    author: OnceLock<String>,
     /// The Compose file from standard input, cached because a command may load its project twice
     /// but can read it only once.
     stdin: OnceLock<String>,
@@ -220,6 +227,8 @@ impl Context {
             disk: Disk::new(BTreeMap::new(), Vec::new()),
             file_context: OnceLock::new(),
             destination: OnceLock::new(),
+            known: OnceLock::new(),
+            author: OnceLock::new(),
             environment,
             directory,
             can_start_node: true,
@@ -290,7 +299,27 @@ impl Context {
 
     /// Returns a client for a node. In a dry run, it sends no mutating requests.
     pub fn connect(&self, endpoint: Endpoint) -> Client {
-        Client::new(endpoint).with_options(self.global.dry_run, self.global.verbose)
+        let client = Client::new(endpoint).with_options(self.global.dry_run, self.global.verbose);
+        if !client.is_remote() {
+            return client;
+        }
+        client.with_author(self.author.get_or_init(|| self.find_author()))
+    }
+
+    /// Returns whether the command goes to another machine.
+    pub fn is_remote(&self) -> Result<bool, CliError> {
+        Ok(!matches!(self.endpoint()?, Endpoint::Unix(_)))
+    }
+
+    /// Returns the user's address from Git, or else `USER@HOST` of this machine.
+    fn find_author(&self) -> String {
+        checkout::user_email(&self.base_directory()).unwrap_or_else(|| {
+            let user = ["USER", "LOGNAME"]
+                .iter()
+                .find_map(|it| self.environment.get(*it));
+            let user = user.cloned().unwrap_or_else(|| getuid().to_string());
+            format!("{user}@{}", gethostname().unwrap_or_default().display())
+        })
     }
 
     /// Ends a dry run before a change on this host, such as writing a file.
@@ -459,6 +488,7 @@ impl Context {
             CliError::silent(1)
         })?;
         self.follow_file(project.context.as_ref())?;
+        self.check_known_name(&project.name)?;
         if !project.warnings.is_empty() && !self.is_quiet() {
             match warnings {
                 Warnings::Shown => output::note(render_warnings(&project.warnings, color)),
@@ -629,6 +659,7 @@ impl Context {
             environment,
             services: selection.services.to_vec(),
             dependencies: selection.dependencies,
+            stored_names: self.stored_names(),
             secret_outputs: BTreeMap::new(),
             steps,
         })
@@ -763,10 +794,10 @@ impl Context {
         Ok(resolved)
     }
 
-    /// Returns the variables from `--env-file`, or from `.env` in the directory, overridden by the
-    /// environment.
+    /// Returns the variables, in order of precedence: the environment, `--env-file`, the cluster, and `.env` in the directory.
     fn with_dotenv(&self, directory: &Path) -> Result<BTreeMap<String, String>, CliError> {
-        let mut variables = BTreeMap::new();
+        let stored = self.stored_values();
+        let mut variables = stored.clone();
         for (path, presence) in self.dotenv_files(directory) {
             let text = match File::open(&path).and_then(disk::read_text) {
                 Ok(text) => text,
@@ -782,13 +813,17 @@ impl Context {
                         .into());
                 }
             };
-            let lookup = |name: &str| self.environment.get(name).cloned();
+            // Only `.env` is optional.
+            let prevailing =
+                |name: &str| stored.get(name).filter(|_| presence == Presence::Optional);
+            let lookup = |name: &str| self.environment.get(name).or(prevailing(name)).cloned();
             let earlier = |name: &str| variables.get(name).cloned();
             let parsed = dotenv::parse_after(&earlier, &text, dotenv::Format::Compose, &lookup)
                 .with_context(|| path.display().to_string())?;
             variables.extend(
                 parsed
                     .into_iter()
+                    .filter(|(key, _)| prevailing(key).is_none())
                     .filter_map(|(key, value)| Some((key, value?))),
             );
         }

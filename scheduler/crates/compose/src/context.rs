@@ -1,6 +1,6 @@
 //! The inputs that the steps after merging need besides the tree.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
@@ -16,6 +16,7 @@ pub(super) struct LoadContext<'a> {
     pub(super) name: &'a str,
     pub(super) directory: &'a Path,
     pub(super) environment: &'a BTreeMap<String, String>,
+    pub(super) stored_names: &'a BTreeSet<String>,
     pub(super) included_environments: &'a [IncludedEnvironment],
     /// The directories of fetched files.
     pub(super) fetched: &'a [PathBuf],

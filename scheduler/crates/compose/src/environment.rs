@@ -31,9 +31,8 @@ pub(super) fn resolve_environment(
             };
             let path = context.directory.join(path);
             let variables = context.variables_at(span);
-            if item.get_bool("required") == Some(false) && !files.exists(&path) {
-                continue;
-            }
+            let stored = stand_in(&path, span, context, problems);
+            let is_optional = item.get_bool("required") == Some(false) || !stored.is_empty();
             let format = if item.get_str("format").is_some() {
                 Format::Raw
             } else {
@@ -45,7 +44,12 @@ pub(super) fn resolve_environment(
             };
             let earlier = |name: &str| from_files.get(name).map(|(value, _)| value.clone());
             let parse = |text: &str| dotenv::parse_after(&earlier, text, format, &lookup);
-            for (name, value) in read(&path, span, &parse, files, problems) {
+            let written = if is_optional && !files.exists(&path) {
+                Vec::new()
+            } else {
+                read(&path, span, &parse, files, problems)
+            };
+            for (name, value) in written.into_iter().chain(stored) {
                 // A name without a value takes the project's value, and is omitted if there is
                 // none.
                 if let Some(value) = value.or_else(|| variables.get(&name).cloned()) {
@@ -70,6 +74,26 @@ pub(super) fn resolve_environment(
     if !own.is_empty() {
         service.set("environment", Node::new(Value::Map(own), span));
     }
+}
+
+/// Returns the cluster's variables if an `env_file` is not checked in. Every deployer has another such file, or none.
+fn stand_in(
+    path: &Path,
+    span: Span,
+    context: &LoadContext<'_>,
+    problems: &mut Problems,
+) -> Vec<(String, Option<String>)> {
+    if context.stored_names.is_empty() {
+        return Vec::new();
+    }
+    let is_checked_in = context.files.is_checked_in(path).unwrap_or_else(|error| {
+        let path = path.display();
+        let title = format!("cannot tell whether {path} is checked in: {error}");
+        problems.error(span, title);
+        true
+    });
+    let names = context.stored_names.iter().filter(|_| !is_checked_in);
+    (names.map(|name| (name.clone(), context.environment.get(name).cloned()))).collect()
 }
 
 /// Fills in the services of an included project from that project's variables.
@@ -154,7 +178,7 @@ fn read(
                 problems.error(span, format!("{} cannot be read: {error}", path.display()));
             if error.kind() == std::io::ErrorKind::NotFound {
                 diagnostic
-                    .set_help("to make the file optional, write `{path: …, required: false}`");
+                    .set_help("to make the file optional, write `{path: …, required: false}`; to keep an `env_file` in the cluster, use `wharfie env import`");
             }
             return Vec::new();
         }

@@ -28,6 +28,15 @@ pub trait Files {
         self.read(path).is_ok()
     }
 
+    /// Returns whether every checkout of the project has this file.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the version control system cannot be asked.
+    fn is_checked_in(&self, path: &Path) -> io::Result<bool> {
+        Ok(self.exists(path))
+    }
+
     /// Fetches a remote Compose file, so that it can be read from a local path.
     ///
     /// # Errors

@@ -136,6 +136,14 @@ pub fn load(options: &LoadOptions, files: &dyn Files) -> Result<Project, LoadErr
     }
 }
 
+/// Returns the name that [`load`] would give the project, even if the rest of the files has errors.
+pub fn project_name(options: &LoadOptions, files: &dyn Files) -> Option<String> {
+    let mut problems = Problems::new(Purpose::Name);
+    let mut assembler = Assembler::new(options, files, &mut problems);
+    let documents = assembler.parse(&options.files);
+    assembler.project_name(options, &documents)
+}
+
 /// Returns all errors and lint findings of a project, in the order of the files.
 pub fn check(options: &LoadOptions, files: &dyn Files, lints: &Lints) -> Vec<Diagnostic> {
     let mut problems = Problems::new(options.steps.purpose);
@@ -202,6 +210,7 @@ fn load_into(
         name: &name,
         directory: &options.project_directory,
         environment: &environment,
+        stored_names: &options.stored_names,
         included_environments: &included_environments,
         fetched: &fetched,
         secret_outputs: &options.secret_outputs,

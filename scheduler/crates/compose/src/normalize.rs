@@ -33,6 +33,8 @@ pub(super) struct Selection {
     pub(super) has_resources: bool,
     /// As in [`Stack::written_paths`](wharfie_model::stack::Stack::written_paths).
     pub(super) written_paths: BTreeSet<String>,
+    /// All services with `build`, each with its `image` if it has one.
+    pub(super) built: BTreeMap<String, Option<String>>,
 }
 
 impl Selection {
@@ -89,6 +91,13 @@ pub(super) fn select(
         return selection;
     };
     selection.written_paths = written_paths(services);
+    selection.built = (services.iter())
+        .filter(|(_, entry)| entry.node.get("build").is_some())
+        .map(|(name, entry)| {
+            let image = entry.node.get_str("image").filter(|it| !it.is_empty());
+            (name.to_string(), image.map(str::to_owned))
+        })
+        .collect();
     services.retain(|name, entry| {
         let profiles = profiles_of(&entry.node);
         let is_active = profiles.is_empty()

@@ -1,6 +1,6 @@
 //! The options for loading a project: its files, its variables, and the steps to run.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use wharfie_model::content::SecretBytes;
@@ -21,6 +21,8 @@ pub struct LoadOptions {
     pub name_directory: Option<PathBuf>,
     /// The process's environment, which takes precedence over `.env`.
     pub environment: BTreeMap<String, String>,
+    /// The names in `environment` that the cluster stores. They also stand in for each `env_file` that is not checked in.
+    pub stored_names: BTreeSet<String>,
     /// The outputs of the commands of secrets, by their key. See [`Project::pending_secrets`](crate::Project::pending_secrets).
     pub secret_outputs: BTreeMap<String, SecretBytes>,
     /// Active profiles; `*` enables all.

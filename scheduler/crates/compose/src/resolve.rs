@@ -82,6 +82,11 @@ pub(super) fn stack(
         secrets,
         configs,
         written_paths: selection.written_paths.clone(),
+        built_images: (selection.built.iter())
+            .map(|(service, image)| {
+                (image.clone()).unwrap_or_else(|| format!("{}-{service}", context.name))
+            })
+            .collect(),
         ..Stack::default()
     };
     stack.distribute_volume_templates();

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::alert_receiver::AlertReceiver;
 use super::node::{AddressPool, NodeLabel, Role};
 use super::time::Timestamp;
 use crate::sha256::Sha256;
@@ -127,6 +128,11 @@ pub struct ClusterSettings {
     /// leaves that to `wharfie rebalance`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rebalance_after_millis: Option<u64>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub alert_receivers: Vec<AlertReceiver>,
+    /// The domain at which the managers serve the web UI, and accept tokens and webhooks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ui_domain: Option<String>,
 }
 
 fn is_zero(number: &u64) -> bool {
@@ -149,6 +155,8 @@ impl Default for ClusterSettings {
             unlock_key: None,
             fence_command: None,
             rebalance_after_millis: None,
+            alert_receivers: Vec::new(),
+            ui_domain: None,
         }
     }
 }

@@ -229,14 +229,11 @@ impl ContainerSpec {
         self.pin.iter().chain(self.mount_pins.values())
     }
 
-    /// Like [`Self::pins`], with the name of each image.
+    /// Like [`Self::pins`], with the name under which nodes store each image.
     pub fn named_pins(&self) -> impl Iterator<Item = (&str, &ImagePin)> {
         let own = self.pin.iter().map(|pin| (self.image.as_str(), pin));
-        own.chain(
-            self.mount_pins
-                .iter()
-                .map(|(name, pin)| (name.as_str(), pin)),
-        )
+        let mounted = (self.mount_pins.iter()).map(|(name, pin)| (name.as_str(), pin));
+        (own.chain(mounted)).map(|(name, pin)| (pin.stored_name(name), pin))
     }
 
     /// Returns the spec with the user-facing names of secrets and configs, regardless of which

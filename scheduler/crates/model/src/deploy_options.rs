@@ -6,8 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use super::backup::LocalSnapshot;
 use super::cluster::Secret;
+use super::commit::Commit;
 use super::dependency::Dependencies;
 use super::image::ImagePin;
+use super::node_limit::NodeLimit;
 use super::service::AnonymousVolumes;
 use super::survey::Survey;
 use super::time::Timestamp;
@@ -44,11 +46,21 @@ pub struct DeployOptions {
     pub anonymous_volumes: AnonymousVolumes,
     /// Seconds before replaced containers are killed; defaults to each spec's own grace period.
     pub grace_seconds: Option<i64>,
-    /// `USER@HOST`, for the history.
+    /// Who deploys, for the history. The node sets it.
     pub by: String,
-    /// The commit that the stack's Git source is deploying. The node sets it, and ignores the value in a request.
+    /// The commit that the Compose files are from.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub commit: Option<String>,
+    pub commit: Option<Commit>,
+    /// Whether the stack's Git source is deploying that commit. The node sets it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_from_source: bool,
+    /// The end of the output of the builds that the command has run, for the history.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub build_log: String,
+    /// Replaces the [limit of the stack](super::stack::StackRecord::node_limit). The leader sets it for a scope.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(skip))]
+    pub node_limit: Option<NodeLimit>,
     /// The stack as the manager found it when it received the request. It ignores the value in a request.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schema", schemars(skip))]

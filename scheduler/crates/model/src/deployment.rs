@@ -6,8 +6,12 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::backup::LocalSnapshot;
+use super::commit::Commit;
 use super::stack::Stack;
 use super::time::Timestamp;
+
+/// Enough for the last steps of a build. The text is replicated.
+pub const MAX_BUILD_LOG_BYTES: usize = 8 << 10;
 
 /// One deployment of a stack.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -20,12 +24,15 @@ pub struct Deployment {
     pub revision: u64,
     /// When a manager received the command. Pulls and snapshots come between that and `at`.
     pub requested_at: Timestamp,
-    /// `USER@HOST`; empty if it is not known.
+    /// Such as `ann@example.com as root@node1`, `token ci` or `source shop`; empty if it is not known.
     pub by: String,
     pub cause: DeploymentCause,
-    /// The commit of a Git source that the definition comes from.
+    /// The commit that the definition comes from.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub commit: Option<String>,
+    pub commit: Option<Commit>,
+    /// The end of the output of its builds: at most [`MAX_BUILD_LOG_BYTES`].
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub build_log: String,
     /// Services whose containers were created or replaced.
     pub changed: Vec<String>,
     /// Services that were removed, or changed without a new version: scale, domains, policies.

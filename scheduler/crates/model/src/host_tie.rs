@@ -209,8 +209,14 @@ impl ServiceSpec {
             && self.container.host_tie().is_none()
     }
 
-    /// Returns the placement constraints, including the one that [`Self::needs_manager`] implies.
+    /// Returns the text of all constraints: [`Self::own_constraints`], and the limit of the stack.
     pub fn constraints(&self) -> impl Iterator<Item = &str> {
+        let limit = self.node_limit.as_ref().map(|limit| limit.as_str());
+        self.own_constraints().chain(limit)
+    }
+
+    /// Returns the placement constraints, including the one that [`Self::needs_manager`] implies.
+    pub fn own_constraints(&self) -> impl Iterator<Item = &str> {
         let written = self.placement.constraints.iter().map(String::as_str);
         written.chain(self.needs_manager().then_some(ON_MANAGER))
     }

@@ -8,6 +8,7 @@
 //! authority, from the cluster's local one, or from the stack's secrets.
 
 use std::fmt;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +19,11 @@ use super::time::Timestamp;
 
 /// The host ports of the HTTP ingress: HTTP and HTTPS.
 pub const INGRESS_PORTS: [u16; 2] = [80, 443];
+
+/// Where a manager's ingress finds the web UI. No other user of the host can bind a port below 1024.
+pub const UI_BACKEND: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 877);
+/// Stands for the service of that route in messages.
+pub const UI_SERVICE: &str = "(web UI)";
 
 /// A route that sends requests for a domain to a service.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -116,6 +122,23 @@ impl fmt::Display for HttpRoute {
 }
 
 impl HttpRoute {
+    /// Returns the route of the web UI. Its certificate comes from the authority that can issue one.
+    pub fn of_ui(domain: &str) -> Self {
+        let last_label = domain.rsplit('.').next().unwrap_or_default();
+        Self {
+            host: domain.to_owned(),
+            path: "/".to_owned(),
+            port: Some(UI_BACKEND.port()),
+            protocol: BackendProtocol::Http,
+            tls: if LOCAL_DOMAINS.contains(&last_label) {
+                RouteTls::Internal
+            } else {
+                RouteTls::Acme
+            },
+            rules: RouteRules::default(),
+        }
+    }
+
     /// Returns the URL at which clients reach the route.
     pub fn url(&self) -> String {
         let is_plain = matches!(self.tls, RouteTls::Off) && !self.rules.passthrough;

@@ -4,9 +4,11 @@
 //! a node would find out only after the pull.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::commit::Commit;
 use super::time::Timestamp;
 
 /// The platforms for which an image exists, as `os/architecture[/variant]`, each with the ID of its image. The
@@ -30,6 +32,74 @@ pub struct ImagePin {
     /// The paths of its `VOLUME` instructions.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub volumes: BTreeSet<String>,
+    /// As in [`BuildRecord::inputs`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inputs: Option<String>,
+    /// The name under which nodes store the build of a token or a source. It must not take its name from anybody else's image.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stored_as: Option<String>,
+}
+
+/// What a node knows about an image that was built for a service.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BuildRecord {
+    pub stack: String,
+    pub origin: BuildOrigin,
+    /// A digest of the base images, the instructions and the files. Unlike the image's ID, it is the same whoever builds it, and
+    /// wherever. `None` if an imported cache has spared the build from reading them.
+    pub inputs: Option<String>,
+    pub built_at: Timestamp,
+    /// When these inputs were last built again without the cache, which a user does to get another result.
+    pub renewed_at: Option<Timestamp>,
+}
+
+/// Who has built an image or wants to deploy one, and from which checkout.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct BuildOrigin {
+    /// The person at a remote client, a token or a source. `None` on a node's own host. The node sets it.
+    pub by: Option<String>,
+    pub commit: Option<Commit>,
+}
+
+/// `by token ci from commit 3f0a5c2e91d4`
+impl fmt::Display for BuildOrigin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.by {
+            Some(by) => write!(f, "by {by}")?,
+            None => f.write_str("on a node")?,
+        }
+        (self.commit.iter()).try_for_each(|commit| write!(f, " from commit {commit}"))
+    }
+}
+
+impl BuildRecord {
+    /// Creates the record of a build that has just ended. `former` is the image that had its name before, with whether that is the
+    /// same image.
+    pub fn new(
+        stack: String,
+        origin: BuildOrigin,
+        inputs: Option<String>,
+        is_uncached: bool,
+        former: Option<(&Self, bool)>,
+        now: Timestamp,
+    ) -> Self {
+        let renewed_at = match former.filter(|(former, _)| former.inputs == inputs) {
+            _ if is_uncached => Some(now),
+            Some((former, true)) => former.renewed_at,
+            // The cache was pruned.
+            Some((_, false)) => Some(now),
+            None => None,
+        };
+        Self {
+            stack,
+            origin,
+            inputs,
+            built_at: now,
+            renewed_at,
+        }
+    }
 }
 
 /// The image that a name was last resolved to.
@@ -79,7 +149,14 @@ impl ImagePin {
             digest,
             variants,
             volumes: BTreeSet::new(),
+            inputs: None,
+            stored_as: None,
         }
+    }
+
+    /// Returns the name under which nodes store the image, given its name in the definition.
+    pub fn stored_name<'a>(&'a self, name: &'a str) -> &'a str {
+        self.stored_as.as_deref().unwrap_or(name)
     }
 
     /// Returns whether both pins refer to the same image, possibly for different platforms.

@@ -19,12 +19,14 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod alert;
+pub mod alert_receiver;
 pub mod assignment;
 pub mod autoscale;
 pub mod autoscale_check;
 pub mod backup;
 pub mod canary;
 pub mod cluster;
+pub mod commit;
 pub mod container;
 pub mod content;
 pub mod content_template;
@@ -54,6 +56,7 @@ pub mod network;
 pub mod network_options;
 pub mod node;
 pub mod node_health;
+pub mod node_limit;
 pub mod notation;
 pub mod operation;
 pub mod pending_deployment;
@@ -85,5 +88,6 @@ pub mod time;
 pub mod ui_access;
 pub mod unclean_stop;
 pub mod update_order;
+pub mod variables;
 pub mod virtual_address;
 pub mod volume;

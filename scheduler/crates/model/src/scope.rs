@@ -11,9 +11,11 @@ use std::str::FromStr;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
+use wharfie_syntax::value::parse_bytes;
 
 use crate::http_route::wildcard;
 use crate::id::NO_STACK;
+use crate::node_limit::{NodeLimit, matches_pattern};
 
 /// The one stack that a deployer may build, deploy and read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,6 +52,11 @@ enum Syntax {
     Path,
     Capability,
     Word,
+    /// `512m`, `4g`
+    Bytes,
+    /// `2`, `0.5`
+    Cpus,
+    Count,
 }
 
 macro_rules! kinds {
@@ -111,6 +118,10 @@ kinds! {
     HostUserns = "host-userns", None;
     CgroupParent = "cgroup-parent", None;
     Priority = "priority", None;
+    Node = "node", Pattern;
+    Memory = "memory", Bytes;
+    Cpus = "cpus", Cpus;
+    Replicas = "replicas", Count;
 }
 
 /// The error for text that is not a [`Grant`].
@@ -159,6 +170,22 @@ impl StackScope {
     pub fn allows(&self, needed: &Grant) -> bool {
         self.grants.iter().any(|grant| grant.covers(needed))
     }
+
+    /// Returns the nodes that the grants name, or else the workers.
+    pub fn node_limit(&self) -> NodeLimit {
+        NodeLimit::named(self.values(GrantKind::Node)).unwrap_or_else(NodeLimit::workers)
+    }
+
+    /// Returns the largest granted amount: bytes, thousandths of a CPU, or containers. Without a grant, there is no limit.
+    pub fn quota(&self, kind: GrantKind) -> Option<u64> {
+        let amounts = self.values(kind).filter_map(|it| kind.syntax().amount(it));
+        amounts.max()
+    }
+
+    fn values(&self, kind: GrantKind) -> impl Iterator<Item = &str> {
+        let grants = self.grants.iter().filter(move |grant| grant.kind == kind);
+        grants.map(|grant| grant.value.as_str())
+    }
 }
 
 impl GrantKind {
@@ -188,10 +215,10 @@ impl Grant {
         let (own, wanted) = (self.value.as_str(), needed.value.as_str());
         match self.kind.syntax() {
             Syntax::None | Syntax::Path | Syntax::Capability | Syntax::Word => own == wanted,
-            Syntax::Pattern => match own.strip_suffix('*') {
-                Some(start) => wanted.starts_with(start),
-                None => own == wanted,
-            },
+            Syntax::Pattern => matches_pattern(own, wanted),
+            syntax @ (Syntax::Bytes | Syntax::Cpus | Syntax::Count) => {
+                (syntax.amount(wanted)).is_some_and(|wanted| syntax.amount(own) >= Some(wanted))
+            }
             Syntax::Domain => {
                 own == wanted || is_domain(wanted) && wildcard(wanted).as_deref() == Some(own)
             }
@@ -234,7 +261,20 @@ impl Syntax {
             }
             Self::Capability => is_made_of(value, "_"),
             Self::Word => is_made_of(value, "_.-:/="),
+            Self::Bytes | Self::Cpus | Self::Count => self.amount(value).is_some(),
         }
+    }
+
+    fn amount(self, value: &str) -> Option<u64> {
+        let amount = match self {
+            Self::Bytes => parse_bytes(value).ok()?,
+            Self::Cpus => {
+                let cpus = value.parse::<f64>().ok().filter(|it| it.is_finite())?;
+                (cpus * 1000.0).round() as u64
+            }
+            _ => value.parse().ok()?,
+        };
+        (amount > 0).then_some(amount)
     }
 
     fn expected(self) -> &'static str {
@@ -247,6 +287,9 @@ impl Syntax {
             Self::Path => "an absolute path without `..`, wildcards or a trailing `/`",
             Self::Capability => "a capability, such as `NET_ADMIN`",
             Self::Word => "one name",
+            Self::Bytes => "a size, such as `512m` or `4g`",
+            Self::Cpus => "a number of CPUs, such as `2` or `0.5`",
+            Self::Count => "a number above zero",
         }
     }
 }
@@ -255,7 +298,8 @@ fn kind_names() -> String {
     Vec::from_iter(GrantKind::ALL.iter().map(|kind| kind.name())).join(", ")
 }
 
-fn is_domain(text: &str) -> bool {
+/// Returns whether the text is a lowercase domain without a wildcard.
+pub fn is_domain(text: &str) -> bool {
     let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
     (text.split('.')).all(|label| !label.is_empty() && label.chars().all(is_allowed))
 }
@@ -349,7 +393,8 @@ mod tests {
     #[test]
     fn malformed_grants_are_refused() {
         let all = "root privileged=yes port port=0 port=2-1 port=80/sctp domain=* domain=A.com \
-                   bind=srv bind=/srv/ bind=/srv/../etc bind=/srv/* volume=a*b subnet=10.0.0.1 cap=";
+                   bind=srv bind=/srv/ bind=/srv/../etc bind=/srv/* volume=a*b subnet=10.0.0.1 cap= \
+                   memory=0 memory=a cpus=-1 cpus=inf replicas=1.5";
         for text in all.split_whitespace() {
             assert!(text.parse::<Grant>().is_err(), "{text}");
         }

@@ -18,6 +18,7 @@ use super::http_route::HttpRoute;
 use super::id::{NO_STACK, NetworkId, ServiceId};
 use super::interruption::Interruption;
 use super::network::Attachment;
+use super::node_limit::NodeLimit;
 use super::rebalance::Rebalance;
 use super::rollout::Rollout;
 use super::schedule::{JobState, Schedule};
@@ -117,6 +118,9 @@ pub struct ServiceSpec {
     /// it, and it stays with the definition through rollbacks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub author: Option<Arc<StackScope>>,
+    /// The [limit of its stack](super::stack::StackRecord::node_limit). The leader sets it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node_limit: Option<NodeLimit>,
 }
 
 fn is_zero(number: &u64) -> bool {

@@ -7,7 +7,7 @@
 //!                              └─► fetch_error
 //! ```
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -15,9 +15,6 @@ use serde::{Deserialize, Serialize};
 use super::cluster::Secret;
 use super::scope::{Grant, StackScope};
 use super::time::Timestamp;
-
-/// The number of digits with which a commit is shown.
-const SHORT_COMMIT_LEN: usize = 12;
 
 /// A source in the replicated state.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -37,8 +34,11 @@ pub struct Source {
 pub struct SourceSpec {
     /// Never contains credentials.
     pub url: String,
-    /// A branch, a tag or a full commit ID. `HEAD` is the default branch.
+    /// A branch, a tag, a pattern for tags, or a full commit ID. `HEAD` is the default branch.
     pub reference: String,
+    /// Git pathspecs. If there are any, a commit is deployed only if it differs in them from the last one that was tried.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub paths: Vec<String>,
     /// The Compose files, relative to the root of the repository. If empty, they are found as by `up`.
     #[serde(default)]
     pub files: Vec<String>,
@@ -65,8 +65,6 @@ pub struct SourceSecrets {
     pub known_hosts: Option<String>,
     /// The secret with which webhooks are signed. Without it, all webhooks are rejected.
     pub webhook: Option<Secret>,
-    /// Variables for the Compose files.
-    pub environment: BTreeMap<String, Secret>,
 }
 
 /// How far the leader has got.
@@ -86,6 +84,12 @@ pub struct SourceStatus {
     pub running: Option<RunningSync>,
     /// The last commit that was tried to the end.
     pub last: Option<FinishedSync>,
+    /// A digest of the [`SourceSpec::paths`] in the last commit that was begun.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub paths_digest: Option<String>,
+    /// A later commit, which has the same files in these paths.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub skipped: Option<String>,
     /// The last commit that was deployed successfully.
     pub deployed: Option<String>,
     /// The commit of the baseline, until a sync reports its result. None does if a push or a pause comes first.
@@ -150,6 +154,11 @@ impl Source {
 }
 
 impl SourceSpec {
+    /// Returns whether the reference is a pattern, which stands for the highest version among the matching tags.
+    pub fn follows_tags(&self) -> bool {
+        self.reference.contains(['*', '?', '['])
+    }
+
     /// Returns the time between two polls, or `None` if the source is not polled.
     pub fn interval(&self) -> Option<Duration> {
         (self.interval_seconds > 0).then(|| Duration::from_secs(self.interval_seconds.into()))
@@ -169,13 +178,16 @@ impl SourceStatus {
     /// Returns whether the commit that the reference points to has to be deployed. A commit is tried once, whatever the
     /// result. After a sync that was interrupted, the stack may be in any state.
     pub fn wants(&self, commit: &str) -> bool {
-        self.is_forced()
-            || self.running.is_some()
-            || self.last.as_ref().is_none_or(|last| last.commit != commit)
+        let is_known =
+            |last: &FinishedSync| last.commit == commit || self.skipped.as_deref() == Some(commit);
+        self.is_forced() || self.running.is_some() || !self.last.as_ref().is_some_and(is_known)
     }
-}
 
-/// Abbreviates a commit ID.
-pub fn short_commit(commit: &str) -> &str {
-    commit.get(..SHORT_COMMIT_LEN).unwrap_or(commit)
+    /// Returns whether a new commit can be skipped, given the digest of its [`SourceSpec::paths`].
+    pub fn skips(&self, paths_digest: Option<&String>) -> bool {
+        !self.is_forced()
+            && self.running.is_none()
+            && self.last.as_ref().is_some_and(|last| !last.was_paused)
+            && paths_digest.is_some_and(|digest| self.paths_digest.as_ref() == Some(digest))
+    }
 }

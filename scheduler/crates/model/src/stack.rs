@@ -1,6 +1,7 @@
 //! A stack: the resources of one Compose project, with final names and all variables resolved.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
@@ -9,6 +10,7 @@ use super::content::ContentSpec;
 use super::id::NodeId;
 use super::image::{ResolvedImage, RetiredImage};
 use super::network::NetworkSpec;
+use super::node_limit::NodeLimit;
 use super::service::ServiceSpec;
 use super::time::Timestamp;
 use super::volume::VolumeSpec;
@@ -37,9 +39,34 @@ pub struct Stack {
     /// The sources of the writable bind mounts in the whole project, whether or not their services are selected.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub written_paths: BTreeSet<String>,
+    /// The names of the images that the whole project builds.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub built_images: BTreeSet<String>,
 }
 
 impl Stack {
+    /// Gives the project another directory, in place of one on a client's machine.
+    pub fn move_to(&mut self, directory: String) {
+        for file in &mut self.config_files {
+            let path = Path::new(file);
+            let relative = path.strip_prefix(&self.working_dir).ok();
+            let name = relative.or(path.file_name().map(Path::new)).unwrap_or(path);
+            *file = format!("{directory}/{}", name.display());
+        }
+        self.working_dir = directory;
+    }
+
+    /// Returns the definition without the parts that only say where its files were.
+    #[must_use]
+    pub fn without_origin(&self) -> Self {
+        Self {
+            working_dir: String::new(),
+            config_files: Vec::new(),
+            written_paths: BTreeSet::new(),
+            ..self.clone()
+        }
+    }
+
     /// Moves the definitions of volumes whose names are templates to the services that mount them.
     pub fn distribute_volume_templates(&mut self) {
         let volumes = std::mem::take(&mut self.volumes).into_iter();
@@ -76,6 +103,10 @@ pub struct StackRecord {
     /// The node with the devices of a service, by service, unless that is the home node.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub device_nodes: BTreeMap<String, NodeId>,
+    /// The nodes that its containers may run on, whoever deploys it. A token or a source sets it when it creates the stack, or
+    /// when its grants name nodes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node_limit: Option<NodeLimit>,
     /// Set by `down`; the row is removed with the stack's last service.
     pub removal: Option<StackRemoval>,
     /// Registry credentials for the stack's images, by registry, in the form of Docker's

@@ -55,6 +55,7 @@ use wharfie_model::task_history::TaskHistory;
 use wharfie_model::time::Timestamp;
 use wharfie_model::ui_access::UiAccess;
 use wharfie_model::unclean_stop::UncleanStop;
+use wharfie_model::variables::StackVariables;
 use wharfie_model::volume::Volume;
 
 use self::index::Index;
@@ -107,6 +108,9 @@ pub struct State {
     /// By name, which is also the name of the stack.
     #[serde(skip_serializing_if = "Table::is_empty")]
     pub sources: Table<String, Source>,
+    /// By stack, which need not exist.
+    #[serde(skip_serializing_if = "Table::is_empty")]
+    pub variables: Table<String, StackVariables>,
     pub services: Table<ServiceId, Service>,
     /// By service and number.
     slots: SharedMap<ServiceId, Table<u32, Slot>>,
@@ -478,6 +482,8 @@ impl State {
             Change::RemoveStack(name) => drop(self.stacks.remove(name)),
             Change::SetSource(row) => set(&mut self.sources, row.name.clone(), row),
             Change::RemoveSource(name) => drop(self.sources.remove(name)),
+            Change::SetVariables(row) => set(&mut self.variables, row.stack.clone(), row),
+            Change::RemoveVariables(stack) => drop(self.variables.remove(stack)),
             Change::SetService(row) => self.set_service(row),
             Change::RemoveService(id) => self.remove_service(id),
             Change::SetNetwork(row) => {

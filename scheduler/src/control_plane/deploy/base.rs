@@ -74,7 +74,7 @@ fn present<'a>(state: &'a State, stack: &str, name: &str) -> Option<&'a Arc<Serv
         .filter(|service| service.removal.is_none())
 }
 
-fn is_stopped(state: &State, service: &Service) -> bool {
+pub(in crate::control_plane) fn is_stopped(state: &State, service: &Service) -> bool {
     match &service.job {
         Some(job) if service.is_scheduled() => job.is_stopped,
         _ => state.has_stopped_slots(&service.id),

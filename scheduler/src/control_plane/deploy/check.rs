@@ -443,6 +443,11 @@ fn routes<'a>(
         }
     }
     check_passthrough(&wanted, &others)?;
+    if let Some(of_ui) = crate::state::ingress::ui_route(state) {
+        for (spec, name) in &wanted {
+            leaves_room_for_ui(&of_ui.host, spec, name, true)?;
+        }
+    }
     let publishes_ingress_port = |(spec, name): &(&ServiceSpec, String)| {
         let mut ports = spec.container.ports.iter();
         let port = ports.find_map(ingress_port_of)?;
@@ -483,6 +488,35 @@ fn routes<'a>(
         }
     }
     Ok(())
+}
+
+/// Checks that a service uses neither the domain of the web UI nor the ports of the ingress. `is_new` says which of the two
+/// comes second.
+pub(in crate::control_plane) fn leaves_room_for_ui(
+    domain: &str,
+    spec: &ServiceSpec,
+    name: &str,
+    is_new: bool,
+) -> Result<(), CommandError> {
+    let (service, ui) = (name.to_owned(), "the web UI".to_owned());
+    let (holder, wanted_by) = if is_new { (ui, service) } else { (service, ui) };
+    if spec.routes.iter().any(|route| route.host == domain) {
+        return Err(CommandError::RouteTaken {
+            host: domain.to_owned(),
+            path: "/".to_owned(),
+            holder,
+            wanted_by,
+        });
+    }
+    match spec.container.ports.iter().find_map(ingress_port_of) {
+        Some(port) => Err(CommandError::PortTaken {
+            port,
+            protocol: Protocol::Tcp.as_str().into(),
+            holder,
+            wanted_by,
+        }),
+        None => Ok(()),
+    }
 }
 
 /// Checks that no other service has a path in a domain whose TLS is passed through.

@@ -40,8 +40,15 @@ pub enum SyncReport {
         request: u64,
         error: String,
     },
+    /// The commit has changed none of the source's paths.
+    Skipped {
+        request: u64,
+        commit: String,
+    },
     Started {
         commit: String,
+        #[serde(default)]
+        paths_digest: Option<String>,
     },
     /// The commit that is recorded as running was left unfinished, as by a former leader.
     Interrupted,

@@ -1,3 +1,5 @@
+use wharfie_model::commit::Commit;
+
 use super::*;
 use crate::control_plane::command::{Command, DeployOptions, Volumes};
 use crate::control_plane::tests::world::{World, rollback_of};
@@ -32,12 +34,23 @@ fn report(world: &mut World, report: SyncReport) -> Result<Reply, CommandError> 
 
 fn start(world: &mut World, commit: &str) {
     let commit = commit.to_owned();
-    report(world, SyncReport::Started { commit }).unwrap();
+    report(
+        world,
+        SyncReport::Started {
+            commit,
+            paths_digest: None,
+        },
+    )
+    .unwrap();
 }
 
 fn up(world: &mut World, commit: &str, stack: &str) -> Result<Reply, CommandError> {
     let options = DeployOptions {
-        commit: Some(commit.to_owned()),
+        commit: Some(Commit {
+            id: commit.to_owned(),
+            ..Commit::default()
+        }),
+        is_from_source: true,
         ..DeployOptions::default()
     };
     world.up_with(stack, options)
@@ -123,7 +136,10 @@ fn a_commit_that_was_overtaken_is_not_deployed() {
     let generation = source(&world).generation;
     send(&mut world, SourceCommand::Pause).unwrap();
     assert_eq!(up(&mut world, "b", "web v2"), Err(overtaken("shop")));
-    let report = SyncReport::Started { commit: "b".into() };
+    let report = SyncReport::Started {
+        commit: "b".into(),
+        paths_digest: None,
+    };
     let late = send(&mut world, SourceCommand::Report { generation, report });
     assert_eq!(late, Err(overtaken("shop")));
     assert!(world.plane.state().stacks.is_empty());
@@ -194,7 +210,9 @@ fn the_history_names_the_commit_of_a_deployment_and_of_a_rollback() {
     world.command(rollback_of(&[], Some(1))).unwrap();
     world.up("web v3").unwrap();
     let known = history::deployments(world.plane.state(), "shop");
-    let commits: Vec<_> = known.map(|it| it.commit.as_deref()).collect();
+    let commits: Vec<_> = known
+        .map(|it| Some(it.commit.as_ref()?.id.as_str()))
+        .collect();
     assert_eq!(commits, [Some("a"), Some("b"), Some("a"), None]);
 }
 

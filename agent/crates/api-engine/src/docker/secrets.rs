@@ -103,7 +103,22 @@ fn inspect(context: &Context, kind: ContentKind, name: &str) -> ApiResult {
 }
 
 async fn create(context: &Context, mut request: ApiRequest, kind: ContentKind) -> ApiResult {
-    let body: SecretSpec = request.json().await?;
+    let spec = content_spec(kind, request.json().await?)?;
+    let id = kind.id(&spec.name);
+    let command = match kind {
+        ContentKind::Secret => Command::CreateSecret { spec },
+        ContentKind::Config => Command::CreateConfig { spec },
+    };
+    context.command(command).await?;
+    response::json_with_status(StatusCode::CREATED, &SecretCreated { id })
+}
+
+/// Checks and decodes a secret or a config.
+///
+/// # Errors
+///
+/// Returns a 400 error if its name, its data or its template is invalid.
+pub fn content_spec(kind: ContentKind, body: SecretSpec) -> Result<ContentSpec, EngineError> {
     let kind_name = kind.as_str();
     if body.driver.is_some() {
         let text = format!("{kind_name} drivers are not supported");
@@ -143,20 +158,13 @@ async fn create(context: &Context, mut request: ApiRequest, kind: ContentKind) -
             body.name
         )));
     }
-    let id = kind.id(&body.name);
-    let spec = ContentSpec {
+    Ok(ContentSpec {
         is_template,
         name: body.name,
         labels: body.labels,
         external: false,
         content: Some(content),
-    };
-    let command = match kind {
-        ContentKind::Secret => Command::CreateSecret { spec },
-        ContentKind::Config => Command::CreateConfig { spec },
-    };
-    context.command(command).await?;
-    response::json_with_status(StatusCode::CREATED, &SecretCreated { id })
+    })
 }
 
 /// Source: swarmkit `manager/controlapi/secret.go`, `validateSecretSpec`.

@@ -41,6 +41,7 @@ pub fn of(endpoint: &Endpoint) -> Permission<'_> {
         ) => Permission::Handler,
         Endpoint::Stack(
             S::Deploy { name }
+            | S::Preflight { name }
             | S::Status { name }
             | S::Watch { name }
             | S::Why { name, .. }

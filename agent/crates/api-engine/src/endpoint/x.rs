@@ -9,6 +9,7 @@ use scheduler::reconcile::rebalance::{RebalancePlan, RebalanceProgress};
 use scheduler::status::{PullStatus, StackStatus};
 use scheduler::why::Why;
 use wharfie_api_types::docker::plugin::PluginStatus;
+use wharfie_api_types::docker::secret::SecretSpec;
 use wharfie_api_types::x::alert::AlertTest;
 use wharfie_api_types::x::audit::AuditEntry;
 use wharfie_api_types::x::build::{BuildEvent, ContextListing, MissingFiles};
@@ -36,17 +37,18 @@ use wharfie_api_types::x::snapshot::{
 };
 use wharfie_api_types::x::source::{NewSource, SourceView};
 use wharfie_api_types::x::stack::{
-    Accepted, DeployRequest, DeploymentSummary, DownRequest, FormerLog, PlanAnswer, RunCreated,
-    RunRequest, ServicesRequest, StackSummary,
+    Accepted, ContentRollout, DeployRequest, DeploymentSummary, DownRequest, FormerLog, PlanAnswer,
+    Preflight, RunCreated, RunRequest, ServicesRequest, StackSummary,
 };
 use wharfie_api_types::x::ui::{CreatedUiToken, NewUiToken, UiTokenView};
 use wharfie_api_types::x::volume::{AdoptRequest, DiscardRequest, MoveRequest};
-use wharfie_build_input::BuildRequest;
+use wharfie_build_input::{BuildRequest, DelegatedBuild};
 use wharfie_model::alert::Alert;
 use wharfie_model::backup::{RepositoryAccess, Snapshot, SnapshotList};
 use wharfie_model::cluster::Secret;
 use wharfie_model::id::ContainerId;
 use wharfie_model::run::FormerContainer;
+use wharfie_model::variables::VariableChanges;
 
 use super::body::{Archive, BuildLines, Created, Empty, Json, Lines, Log, Relayed};
 use super::declare::{described_endpoints, endpoints};
@@ -76,6 +78,14 @@ described_endpoints! {
         Deploy { name } = PUT "/x/stacks/{name}",
             state: Lookup, node: Receiver, token: Deny, session: Deny, peer: Deny,
             request: Json<DeployRequest>, response: Json<Accepted>;
+        /// Returns a stack's variables, and what else a deployer must know first.
+        Preflight { name } = GET "/x/stacks/{name}/preflight",
+            state: Response, node: Manager, token: Deny, session: Deny, peer: Deny,
+            request: Empty, response: Json<Preflight>;
+        /// Sets variables of a stack, and removes those whose value is `null`. Deploys nothing.
+        ChangeVariables { name } = POST "/x/stacks/{name}/variables",
+            state: Lookup, node: Manager, token: Deny, session: Deny, peer: Deny,
+            request: Json<VariableChanges>, response: Empty;
         /// Returns the status of a stack.
         Status { name } = GET "/x/stacks/{name}",
             state: Response, node: Receiver, token: Allow, session: Deny, peer: Deny,
@@ -296,7 +306,7 @@ described_endpoints! {
             request: Json<NewSource>, response: Empty;
         /// Lists the Git sources, without their secrets.
         ListSources = GET "/x/sources",
-            state: Response, node: Manager, token: Deny, session: Deny, peer: Deny,
+            state: Response, node: Manager, token: Deny, session: Read, peer: Deny,
             request: Empty, response: Json<Vec<SourceView>>;
         /// Describes a Git source.
         InspectSource { name } = GET "/x/sources/{name}",
@@ -324,9 +334,9 @@ described_endpoints! {
             request: Empty, response: Empty;
         /// Lists the problems that the cluster has now.
         ListAlerts = GET "/x/alerts",
-            state: Response, node: Manager, token: Deny, session: Deny, peer: Deny,
+            state: Response, node: Manager, token: Deny, session: Read, peer: Deny,
             request: Empty, response: Json<Vec<Alert>>;
-        /// Sends a test message to each webhook for alerts in this manager's settings.
+        /// Sends a test message to each webhook for alerts in the cluster's settings and in this manager's.
         TestAlerts = POST "/x/alerts/test",
             state: None, node: Manager, token: Deny, session: Deny, peer: Deny,
             request: Empty, response: Json<Vec<AlertTest>>;
@@ -480,6 +490,14 @@ described_endpoints! {
         PruneNodes = POST "/x/images/prune",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Deny,
             request: Json<NodePrune>, response: Json<Vec<NodeResult<u64>>>;
+        /// Creates an external secret, or replaces its content and updates the services that use it.
+        ReplaceSecret = PUT "/x/secrets",
+            state: Lookup, node: Manager, token: Deny, session: Deny, peer: Deny,
+            request: Json<SecretSpec>, response: Json<Vec<ContentRollout>>;
+        /// Creates an external config, or replaces its content and updates the services that use it.
+        ReplaceConfig = PUT "/x/configs",
+            state: Lookup, node: Manager, token: Deny, session: Deny, peer: Deny,
+            request: Json<SecretSpec>, response: Json<Vec<ContentRollout>>;
         /// Builds an image and streams its progress.
         Build = POST "/x/build",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Deny,
@@ -604,6 +622,18 @@ described_endpoints! {
         ReceiveVolume { name } = POST "/x/host/volumes/{name}/receive",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,
             query: [overwrite], request: Archive, response: Lines<CopyReceipt>;
+        /// Runs the build of a token or a source, which a manager has admitted.
+        Build = POST "/x/host/build",
+            state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,
+            request: Json<DelegatedBuild>, response: BuildLines<BuildEvent>;
+        /// Opens a context for such a build of this stack.
+        OpenBuildContext { name } = POST "/x/host/build/{name}/contexts",
+            state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,
+            request: Json<ContextListing>, response: BuildLines<MissingFiles>;
+        /// Adds the missing files to that context.
+        UploadBuildContext { name, id } = PUT "/x/host/build/{name}/contexts/{id}",
+            state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,
+            query: [delta], request: Archive, response: Json<()>;
         /// Lets another node pull an image from this host for a minute.
         GrantImage = POST "/x/host/images/grant",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,

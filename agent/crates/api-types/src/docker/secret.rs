@@ -22,6 +22,7 @@ pub struct SecretInspect {
 
 /// The body of `POST /secrets/create` and `POST /secrets/{id}/update`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "PascalCase")]
 pub struct SecretSpec {
     pub name: String,
@@ -32,12 +33,14 @@ pub struct SecretSpec {
     pub data: Option<String>,
     /// An external store, which wharfie does not support.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(skip))]
     pub driver: Option<Empty>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub templating: Option<TemplateDriver>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "PascalCase")]
 pub struct TemplateDriver {
     pub name: String,

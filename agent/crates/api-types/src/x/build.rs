@@ -48,6 +48,9 @@ pub enum BuildEvent {
         manifest: ManifestDescriptor,
         /// Image IDs for all platforms.
         images: Vec<String>,
+        /// For a service's image: a digest of all that it was built from.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        inputs: Option<String>,
     },
     /// The build has failed. `detail` has several lines.
     Error {

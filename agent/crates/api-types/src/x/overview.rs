@@ -53,6 +53,9 @@ pub struct ServiceView {
     /// Published ports, as for `docker run -p`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ports: Vec<String>,
+    /// The commit of the stack's running deployment, as text.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub commit: Option<String>,
     #[serde(flatten)]
     pub status: ServiceStatus,
 }

@@ -1,6 +1,9 @@
 //! Git sources.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
+use wharfie_model::cluster::Secret;
 use wharfie_model::source::{SourceSecrets, SourceSpec, SourceStatus};
 
 /// `source add`
@@ -12,7 +15,10 @@ pub struct NewSource {
     pub spec: SourceSpec,
     #[serde(default)]
     pub secrets: SourceSecrets,
-    /// Replaces a source with this name, if there is one.
+    /// Variables to store for the stack.
+    #[serde(default)]
+    pub variables: BTreeMap<String, Secret>,
+    /// Replaces a source with this name, if there is one, and stored variables with these names.
     #[serde(default)]
     pub replace: bool,
 }
@@ -25,6 +31,9 @@ pub struct SourceView {
     pub spec: SourceSpec,
     pub is_paused: bool,
     pub has_webhook: bool,
+    /// Where the cluster's domain receives its webhooks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub webhook_url: Option<String>,
     /// The SSH keys that the server must present.
     pub known_hosts: Option<String>,
     pub status: SourceStatus,

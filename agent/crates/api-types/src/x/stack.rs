@@ -1,10 +1,12 @@
 //! Deployments, actions on services, and one-off containers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use scheduler::control_plane::command::DeployOptions;
 use scheduler::plan;
 use serde::{Deserialize, Serialize};
+use wharfie_model::cluster::Secret;
+use wharfie_model::commit::Commit;
 use wharfie_model::container::PullPolicy;
 use wharfie_model::deployment::{DeploymentCause, DeploymentOutcome};
 use wharfie_model::id::NodeId;
@@ -26,12 +28,41 @@ pub struct DeployRequest {
     pub pull: Option<PullPolicy>,
     /// Services whose images the client has just built: they are not pulled.
     pub built: Vec<String>,
+    /// The inputs of those builds, by service. The deployment is refused if another build has taken an image's name since.
+    pub built_inputs: BTreeMap<String, String>,
     /// The images of a plan, together with `planned_base`.
     pub pins: BTreeMap<String, ImagePin>,
     /// Base64 of Docker's `X-Registry-Config` JSON (registry → credentials) of the user, if any.
     pub registry_auth: Option<String>,
     /// For a plan: services whose images are built first.
     pub unbuilt: Vec<String>,
+}
+
+/// What a client must know about a stack before it loads the Compose files. The stack need not exist.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Preflight {
+    pub variables: BTreeMap<String, Secret>,
+    /// The commit of the latest deployment that has not failed.
+    pub commit: Option<Commit>,
+    /// Who has made that deployment.
+    pub by: String,
+    /// Whether that was the caller.
+    pub is_own: bool,
+    /// The repository of the stack's Git source, unless that is paused or is the caller.
+    pub source: Option<String>,
+    /// The images that the stack has from builds, although this node may have nothing under their names.
+    pub built_images: BTreeSet<String>,
+}
+
+/// A deployment that replaces containers for the sake of a secret or a config.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ContentRollout {
+    pub stack: String,
+    pub revision: u64,
+    pub services: Vec<String>,
 }
 
 /// The response once a request is committed. The client watches the stack for its effects.
@@ -113,7 +144,11 @@ pub struct RunRequest {
     pub pull: Option<PullPolicy>,
     /// Same as [`DeployRequest::built`].
     pub built: Vec<String>,
+    /// Same as [`DeployRequest::built_inputs`].
+    pub built_inputs: BTreeMap<String, String>,
     pub registry_auth: Option<String>,
+    /// For the deployment of the dependencies.
+    pub commit: Option<Commit>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -163,9 +198,15 @@ pub struct DeploymentSummary {
     pub at: Timestamp,
     pub by: String,
     pub cause: DeploymentCause,
-    /// The full ID of the commit, if the definition comes from a Git source.
+    /// The full ID of the commit that the definition comes from.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub commit: Option<String>,
+    /// Whether the checkout had changes that were not committed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_dirty: bool,
+    /// The end of the output of its builds.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub build_log: String,
     pub changed: Vec<String>,
     pub outcome: DeploymentOutcome,
     /// One sentence for each restore of a volume after this deployment.

@@ -7,21 +7,21 @@
 //!
 //! A node has one namespace for images, and no prefix is safe in it: `shop-admin-web` is the default name in two
 //! stacks. With a namespace of its own, a scope may use any tag, and replaces nobody else's image.
+//! Definitions keep the name from the Compose file, and their pins have this one.
 
 use wharfie_image::{ImageError, Reference};
-use wharfie_model::scope::StackScope;
 
 /// No registry can have this name (RFC 6761, section 6.4).
 pub(crate) const REGISTRY: &str = "stack.invalid";
 
-/// Returns the name of the scope's own build. The result maps to itself.
+/// Returns the name of a scope's build for a stack. The result maps to itself.
 ///
 /// # Errors
 ///
 /// Returns [`ImageError`] if the name is invalid, or becomes too long.
-pub(crate) fn of(scope: &StackScope, name: &str) -> Result<String, ImageError> {
+pub(crate) fn of(stack: &str, name: &str) -> Result<String, ImageError> {
     let name: Reference = name.parse()?;
-    let prefix = format!("{REGISTRY}/{}/", scope.stack);
+    let prefix = format!("{REGISTRY}/{stack}/");
     let repository = name.familiar_repository();
     let path = repository.strip_prefix(&prefix).unwrap_or(&repository);
     let path = path.to_ascii_lowercase().replace(':', "_");
@@ -39,13 +39,9 @@ mod tests {
 
     #[track_caller]
     fn check(name: &str, expected: &str) {
-        let scope = StackScope {
-            stack: "shop".to_owned(),
-            grants: Default::default(),
-        };
-        let own = of(&scope, name).unwrap();
+        let own = of("shop", name).unwrap();
         assert_eq!(own, format!("stack.invalid/shop/{expected}"));
-        assert_eq!(of(&scope, &own).unwrap(), own);
+        assert_eq!(of("shop", &own).unwrap(), own);
     }
 
     #[test]

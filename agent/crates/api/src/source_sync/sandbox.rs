@@ -6,7 +6,7 @@
 //! | the process has | so a repository cannot |
 //! |---|---|
 //! | a root directory with only the checkout and `/tmp` | read a file of the manager, or run one of its programs |
-//! | an empty environment, plus the source's variables | expand the manager's variables |
+//! | an empty environment | expand the manager's variables |
 //! | a network namespace whose only listener is the API | reach another server, or the API as another caller |
 //! | its own user, no capabilities, and a seccomp filter | undo any of this |
 //!
@@ -33,12 +33,15 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
-use wharfie_model::source::{Source, short_commit};
+use wharfie_model::commit::{COMMIT_TIME_VARIABLE, COMMIT_VARIABLE, short_commit};
+use wharfie_model::source::Source;
 use wharfie_sys::namespace::{self, HeldNamespace, NetworkNamespace};
 use wharfie_sys::{if_exists, listener, tasks, tree};
 
 use super::transcript::Transcript;
 use crate::caller::Caller;
+use crate::x::sources::repository::Checkout;
+use crate::x::variables;
 use crate::{Context, server};
 
 /// The `argv[0]` that tells the program to confine itself before it parses its command line.
@@ -47,6 +50,8 @@ const NAME: &str = "wharfie-source";
 const ID: u32 = 65521;
 /// The exit code of a process that could not confine itself (`EX_OSERR`).
 const NOT_CONFINED: u8 = 71;
+/// Enough for an error with the last lines of a build or a container. The text is replicated.
+const MAX_LOG_BYTES: usize = 8 << 10;
 /// The sandboxes, in the data root.
 const SANDBOXES: &str = "sources";
 /// The parent of the project directory, in a sandbox. Bind mounts are named after it, so it must not exist on a host.
@@ -141,18 +146,18 @@ impl Sandbox {
         &self,
         context: &Arc<Context>,
         source: &Source,
-        commit: &str,
+        checkout: &Checkout,
     ) -> io::Result<Outcome> {
         let held = HeldNamespace::new(namespace::enable_loopback).await?;
         let network = NetworkNamespace::of(held.pid())?;
         let api = network.run(listen).await?;
-        let (mut child, mut output) = self.spawn(source, commit, &network, api.local_addr()?)?;
+        let (mut child, mut output) = self.spawn(source, checkout, &network, api.local_addr()?)?;
         let caller = Caller {
             name: source.deployer(),
-            origin: format!("commit {}", short_commit(commit)),
+            origin: format!("commit {}", short_commit(&checkout.commit)),
             scope: Some(Arc::new(source.scope())),
         };
-        let mut transcript = Transcript::default();
+        let mut transcript = Transcript::new(MAX_LOG_BYTES);
         let exit = timeout(
             source.spec.timeout(),
             wait(&mut child, &mut output, &mut transcript),
@@ -161,9 +166,10 @@ impl Sandbox {
             exit = exit => exit.ok().transpose()?,
             never = serve(context, &api, &caller) => match never {},
         };
+        let mask = variables::mask(&context.state(), &source.name);
         let reason = |status: ExitStatus| {
             transcript
-                .error(source.secrets.environment.values().map(|it| it.reveal()))
+                .error(&mask)
                 .unwrap_or_else(|| format!("`up` ended with {status}"))
         };
         let error = match exit {
@@ -186,7 +192,7 @@ impl Sandbox {
     fn spawn(
         &self,
         source: &Source,
-        commit: &str,
+        checkout: &Checkout,
         network: &NetworkNamespace,
         api: SocketAddr,
     ) -> io::Result<(Child, pipe::Receiver)> {
@@ -194,8 +200,6 @@ impl Sandbox {
         let project = Path::new("/").join(&self.project);
         let files = (source.spec.files.iter())
             .map(|file| format!("--file={}", project.join(file).display()));
-        let variables =
-            (source.secrets.environment.iter()).map(|(name, value)| (name, value.reveal()));
         let child = Command::new("/proc/self/exe")
             .arg0(NAME)
             .arg(format!("--host=tcp://{api}"))
@@ -204,9 +208,9 @@ impl Sandbox {
             .args(["--ansi=never", "--progress=plain", "--ignore-file-context"])
             .args(["up", "--detach", "--build", "--wait", "--remove-orphans"])
             .env_clear()
-            .envs(variables)
             .env("PWD", &project)
-            .env("WHARFIE_COMMIT", commit)
+            .env(COMMIT_VARIABLE, &checkout.commit)
+            .env(COMMIT_TIME_VARIABLE, &checkout.committed_at)
             .env("WHARFIE_SECRET_COMMANDS", "never")
             .current_dir(&self.root)
             .stdin(Stdio::from(network.as_fd().try_clone_to_owned()?))

@@ -103,14 +103,19 @@ impl Worker {
             return Ok(());
         }
         let sandbox = Sandbox::create(&self.context.data_root, name)?;
-        let commit = repository.check_out(&head, &sandbox.checkout()).await?;
+        let checkout = repository.check_out(&head, &sandbox.checkout()).await?;
+        let commit = checkout.commit.clone();
+        if status.skips(checkout.paths_digest.as_ref()) {
+            return Ok(self.report(SyncReport::Skipped { request, commit }).await?);
+        }
         let started = SyncReport::Started {
             commit: commit.clone(),
+            paths_digest: checkout.paths_digest.clone(),
         };
         self.report(started).await?;
         info!(source = name, commit, "deploying a commit");
         let outcome = tokio::select! {
-            outcome = sandbox.up(&self.context, &self.source, &commit) => outcome?,
+            outcome = sandbox.up(&self.context, &self.source, &checkout) => outcome?,
             () = self.newer_commit(&repository, &commit, request) => return Err(SyncError::Overtaken),
         };
         match &outcome.error {

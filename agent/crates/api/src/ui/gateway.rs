@@ -115,6 +115,8 @@ pub(super) struct GatewayConfig {
     pub(super) hosts: Vec<String>,
     /// `None` for a loopback port.
     pub(super) tls: Option<ServerTls>,
+    /// Whether the HTTP ingress terminates TLS, and names the client.
+    pub(super) is_behind_ingress: bool,
     pub(super) token_use: TokenUse,
     /// Takes logins and refusals. `None` outside of a node's process.
     pub(super) recorder: Option<Recorder>,
@@ -167,6 +169,7 @@ impl Gateway {
             port,
             hosts: Vec::new(),
             tls: None,
+            is_behind_ingress: false,
             token_use: TokenUse::Once,
             recorder: None,
             stack_token: Box::new(|_| None),
@@ -241,6 +244,13 @@ impl Gateway {
         client: IpAddr,
         mut request: Request<Incoming>,
     ) -> Response<Body> {
+        let forwarded = header_text(
+            request.headers(),
+            &HeaderName::from_static("x-forwarded-for"),
+        )
+        .filter(|_| self.config.is_behind_ingress)
+        .and_then(|list| list.rsplit(',').next()?.trim().parse().ok());
+        let client = forwarded.unwrap_or(client);
         request.extensions_mut().insert(client);
         let refusal = self.describe_refusal(client, &request);
         let mut response = match self.respond(client, request).await {
@@ -462,7 +472,7 @@ impl Gateway {
     }
 
     fn set_cookie(&self, response: &mut Response<Body>, value: &str) -> Result<(), EngineError> {
-        let secure = if self.config.tls.is_some() {
+        let secure = if self.config.tls.is_some() || self.config.is_behind_ingress {
             "; Secure"
         } else {
             ""

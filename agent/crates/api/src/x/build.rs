@@ -19,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 use wharfie_api_types::x::build::{BuildEvent, ContextListing, MissingFiles};
 use wharfie_archive::reserve;
 use wharfie_build_input::BuildRequest;
+use wharfie_build_input::DelegatedBuild;
 use wharfie_build_input::compare_context;
 use wharfie_build_input::context_delta::{self, Decoder};
 use wharfie_build_input::unpack_files;
@@ -27,7 +28,7 @@ use wharfie_sys::body::Body;
 use wharfie_sys::error_chain::ErrorChain;
 use wharfie_sys::{if_exists, tasks};
 
-use super::{login, scoped};
+use super::{login, provenance, scoped};
 use crate::Context;
 use crate::audit::late_result;
 use crate::endpoint::body::{BuildLines, Json};
@@ -50,35 +51,72 @@ pub(super) async fn build(
         logins,
         ..request.json().await?
     };
-    let line = |event: BuildEvent| vec![response::json_line(&event)];
-    let cancel = CancellationToken::new();
+    provenance::check_commit(wanted.origin.commit.as_ref())?;
+    wanted.origin.by = provenance::author(&request);
+    let Some(scope) = request.scope() else {
+        return run(context, wanted, None);
+    };
+    let names = wanted.tags.clone();
+    let confinement = scoped::build::confine(&context, scope, &mut wanted).await?;
+    match scoped::delegation::target(&context, scope)? {
+        Some(target) => {
+            let registry_auth = request.header("x-registry-config").map(str::to_owned);
+            let build = (wanted, confinement, registry_auth);
+            Box::pin(scoped::delegation::send(context, target, build, names)).await
+        }
+        None => {
+            wanted.confinement = Some(confinement);
+            run(context, wanted, Some(names))
+        }
+    }
+}
+
+/// `POST /x/host/build`
+pub(super) async fn build_for_manager(
+    context: Arc<Context>,
+    delegated: DelegatedBuild,
+) -> ApiResult<BuildLines<BuildEvent>> {
+    let wanted = scoped::delegation::receive(&context, delegated).await?;
+    run(context, wanted, None)
+}
+
+/// Runs a build on this node. `names` are those that the client has asked for, if the image is stored under others.
+fn run(
+    context: Arc<Context>,
+    wanted: BuildRequest,
+    names: Option<Vec<String>>,
+) -> ApiResult<BuildLines<BuildEvent>> {
+    let line = move |mut event: BuildEvent| {
+        if let (BuildEvent::Built { names: stored, .. }, Some(names)) = (&mut event, &names) {
+            stored.clone_from(names);
+        }
+        vec![response::json_line(&event)]
+    };
     let kept = context.builder.keep_client_files(&wanted);
     let kept = kept.map_err(|error| bad_request(error.to_string()))?;
-    let locks = match request.scope() {
-        Some(scope) => scoped::build::confine(&context, scope, &mut wanted, &kept).await?,
-        None => Vec::new(),
-    };
+    let locks = scoped::build::lock_contexts(&wanted, &kept)?;
     let building = builds(&context, wanted, (locks, kept));
-    let response = stream_build(context, building, line, cancel);
+    let response = stream_build(context, building, line, CancellationToken::new());
     Ok(BuildLines(response, PhantomData))
 }
 
 /// `POST /x/build/contexts`: lists the files of a remote machine's context that the node lacks. The
-/// client holds the node's copy until it closes the response.
+/// client holds the node's copy until it closes the response. `owner` is the stack of a client with a scope.
 pub(super) async fn open_context(
     context: &Context,
+    owner: Option<&str>,
     mut request: JsonRequest<ContextListing>,
 ) -> ApiResult<BuildLines<MissingFiles>> {
     let ContextListing { key, entries } = request.json_exact().await?;
-    let key = match request.scope() {
-        Some(scope) => scoped::build::context_key(scope, &key),
+    let key = match owner {
+        Some(stack) => scoped::build::context_key(stack, &key),
         None => key,
     };
     let copy = context.builder.client_files(&key).await.map_err(unusable)?;
-    if let Some(scope) = request.scope() {
-        scoped::build::claim(scope, &copy).map_err(unusable)?;
+    if let Some(stack) = owner {
+        scoped::build::claim(stack, &copy).map_err(unusable)?;
     }
-    let lock = exclusive_lock(&request, Some(&copy))?;
+    let lock = exclusive_lock(owner, Some(&copy))?;
     let compared = tasks::blocking::<_, io::Error>(move || {
         let _lock = lock;
         let bases = copy.bases();
@@ -110,11 +148,12 @@ pub(super) async fn open_context(
 /// `PUT /x/build/contexts/{id}`: receives an archive of the missing files.
 pub(super) async fn receive(
     context: &Context,
+    owner: Option<&str>,
     mut request: ApiRequest,
     id: &str,
 ) -> ApiResult<Json<()>> {
     let copy = context.builder.open_client_files(id);
-    let lock = exclusive_lock(&request, copy.as_ref())?;
+    let lock = exclusive_lock(owner, copy.as_ref())?;
     let copy = copy.ok_or_else(|| EngineError::NotFound(format!("no context {id} is open")))?;
     let body = SyncIoBridge::new(Upload::new(request.take_body()));
     let is_delta = request.params.flag("delta");
@@ -136,11 +175,11 @@ pub(super) async fn receive(
 
 /// Checks that a scope changes only its own context, and only between builds.
 fn exclusive_lock(
-    request: &ApiRequest,
+    owner: Option<&str>,
     copy: Option<&CacheMount>,
 ) -> ApiResult<Option<scoped::build::ContextLock>> {
-    let lock = |scope| scoped::build::lock(scope, copy, FlockArg::LockExclusiveNonblock);
-    request.scope().map(lock).transpose()
+    let lock = |stack| scoped::build::lock(stack, copy, FlockArg::LockExclusiveNonblock);
+    owner.map(lock).transpose()
 }
 
 /// If a client sends nothing, the bases stay until its next build, or until the copy expires.

@@ -55,6 +55,7 @@ pub(crate) async fn route(
         E::UpdateSettings => {
             let update: ClusterUpdate = request.json().await?;
             require_cluster(&context)?;
+            alerts::check_receivers(&update.add_alert_receivers)?;
             context.command(Command::UpdateCluster { update }).await?;
             Ok(Empty)
         },

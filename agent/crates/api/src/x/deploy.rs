@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use scheduler::control_plane::command::{Command, DeployOptions, ExpectedService, Orphans};
+use scheduler::control_plane::command::{
+    Command, DeployOptions, ExpectedService, Orphans, Recreate,
+};
 use scheduler::control_plane::host_binding::bind_ports;
 use scheduler::control_plane::{CommandError, base_of, check_limits};
 use scheduler::plan;
@@ -15,7 +17,7 @@ use wharfie_api_types::x::stack::{Accepted, DeployRequest};
 use wharfie_model::cluster::Secret;
 use wharfie_model::container::{NetworkMode, Protocol, PullPolicy};
 use wharfie_model::deploy_options::Base;
-use wharfie_model::image::ImagePin;
+use wharfie_model::image::{BuildOrigin, ImagePin};
 use wharfie_model::network::NetworkSpec;
 use wharfie_model::pending_deployment::PendingDeployment;
 use wharfie_model::scope::StackScope;
@@ -31,10 +33,10 @@ use super::restored_workers::wait_for_restored_workers;
 use super::volumes::snapshots::predecessors;
 use super::{
     deploy_check, exposed_port, host_paths, image_resolution, linked_paths, login, operations,
-    scoped,
+    provenance, scoped, stack_builds,
 };
 use crate::Context;
-use crate::caller::USER_HEADER;
+use crate::caller::{self, USER_HEADER};
 use crate::endpoint::body::Json;
 use crate::error::{EngineError, bad_request};
 use crate::request::ApiRequest;
@@ -55,10 +57,21 @@ pub(super) struct Prepared {
     admitted_pins: BTreeMap<String, ImagePin>,
     /// As in [`DeployRequest::unbuilt`].
     pub(super) unbuilt: Vec<String>,
+    /// As in [`DeployRequest::built_inputs`].
+    pub(super) built_inputs: BTreeMap<String, String>,
+    /// The client, and the services that it has built. `None` unless the request comes from Compose files.
+    builder: Option<(BuildOrigin, Vec<String>)>,
     /// The file's pull policies, to be restored once the images are resolved.
     pub(super) file_policies: FilePolicies,
     /// Warnings about the request itself.
     pub(super) warnings: Vec<String>,
+}
+
+/// What a request is read for. Only a plan may have images that are yet to be built.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Plan,
+    Deploy,
 }
 
 impl Prepared {
@@ -69,6 +82,7 @@ impl Prepared {
         context: &Context,
         request: &mut JsonRequest<DeployRequest>,
         name: &str,
+        purpose: Purpose,
     ) -> Result<Self, EngineError> {
         let by = user_of(context, request);
         let DeployRequest {
@@ -76,44 +90,48 @@ impl Prepared {
             options,
             pull,
             built,
+            built_inputs,
             pins,
             registry_auth,
-            unbuilt,
+            mut unbuilt,
         } = request.json_exact().await?;
+        unbuilt.retain(|_| purpose == Purpose::Plan);
         check_name(&stack, name)?;
         check_limits(&context.state(), &stack, &options)?;
         super::durations::check(&(&stack.services, &stack.volumes, &options, &pull))?;
         let logins = login::parse(registry_auth.as_deref())?;
         let file_policies = FilePolicies::replace(&mut stack, pull, &built);
-        let (by, commit) = match super::sources::deployer_and_commit(context, request)? {
-            Some((source, commit)) => (source, Some(commit)),
-            None => (by, None),
-        };
-        let options = DeployOptions {
-            by,
-            commit,
-            ..options
-        };
+        let mut options = provenance::complete(context, request, name, options, by)?;
         let (scope, mut admitted_pins) = (request.scope().cloned(), BTreeMap::new());
         if let Some(scope) = &scope {
             scoped::copies::detach(scope, &mut stack);
-            scheduler::scope::set_author(scope, &mut stack);
+            scheduler::scope::claim(&context.state(), scope, &mut stack, &mut options);
             // The leader repeats this. The checks below would tell what the hosts have.
             scheduler::scope::check_stack(&context.state(), scope, &stack)
                 .map_err(CommandError::from)?;
             let selected = options.dependencies.select(&stack, &options.services);
+            unbuilt = scoped::images::with_same_images(&stack, &unbuilt);
             let admitted = scoped::images::admit_stack(
                 context, scope, &mut stack, &selected, &unbuilt, &logins,
             );
             admitted_pins = Box::pin(admitted).await?;
         }
         let is_remote = host_paths::is_from_afar(request);
-        let prepared = Self::new(context, stack, options, logins, is_remote).await?;
+        let deployer = BuildOrigin {
+            by: provenance::author(request),
+            commit: options.commit.clone(),
+        };
+        let mut prepared = Self::new(context, stack, options, logins, is_remote).await?;
+        if scope.is_some() {
+            provenance::leave_client(&mut prepared.stack);
+        }
         Ok(Self {
+            builder: Some((deployer, [built, unbuilt.clone()].concat())),
             pins,
             scope,
             admitted_pins,
             unbuilt,
+            built_inputs,
             file_policies,
             ..prepared
         })
@@ -142,6 +160,9 @@ impl Prepared {
         warnings.extend(drop_unpublished_ports(&mut stack, &state)?);
         bind_ports(&state, &mut stack);
         deploy_check::check(context, &stack, &selected, &options.scale).await?;
+        if is_remote {
+            provenance::leave_client(&mut stack);
+        }
         Ok(Self {
             options: DeployOptions {
                 logins: logins.clone(),
@@ -154,6 +175,8 @@ impl Prepared {
             scope: None,
             admitted_pins: BTreeMap::new(),
             unbuilt: Vec::new(),
+            built_inputs: BTreeMap::new(),
+            builder: None,
             file_policies: FilePolicies::default(),
             warnings,
         })
@@ -164,6 +187,25 @@ impl Prepared {
         &self,
         context: &Context,
     ) -> Result<ResolvedImages, EngineError> {
+        let images = self.resolve_names(context).await?;
+        let Some((deployer, built)) = &self.builder else {
+            return Ok(images);
+        };
+        let state = context.state();
+        for (name, spec) in &self.stack.services {
+            let is_kept = self.options.recreate == Recreate::Never
+                && state.service_named(&self.stack.name, name).is_some();
+            let is_decided = is_kept || self.options.planned_base.is_some();
+            if let Some(pin) = images.pins.get(name).filter(|_| !is_decided) {
+                let image = &spec.container.image;
+                stack_builds::check_meant(context, &self.stack, (deployer, built), image, pin)
+                    .await?;
+            }
+        }
+        Ok(images)
+    }
+
+    async fn resolve_names(&self, context: &Context) -> Result<ResolvedImages, EngineError> {
         if self.scope.is_some() {
             return self.resolve_admitted_images(context).await;
         }
@@ -193,10 +235,21 @@ impl Prepared {
         context: &Context,
     ) -> Result<ResolvedImages, EngineError> {
         let (stack, options) = (&self.stack, &self.options);
-        let selected = options.dependencies.select(stack, &options.services);
+        let mut selected = options.dependencies.select(stack, &options.services);
+        // The name of a build may stand for another image on the nodes.
+        let is_built = |name: &String| {
+            let pin = self.admitted_pins.get(name);
+            self.unbuilt.contains(name) || pin.is_some_and(|pin| pin.digest.is_none())
+        };
+        let mounts_images = |name: &String| {
+            let service = stack.services.get(name);
+            service.is_some_and(|it| it.container.mounted_images().next().is_some())
+        };
+        selected.retain(|name| !is_built(name) || mounts_images(name));
         let resolved =
             image_resolution::resolve_all(context, stack, &selected, &self.logins, Baseline::Stack);
         let mut images = Box::pin(resolved).await?;
+        images.pins.retain(|name, _| !is_built(name));
         images.pins.extend(self.admitted_pins.clone());
         let has_changed = |(key, planned): (&String, &ImagePin)| {
             images.pins.get(key).is_some_and(|it| !it.is_same(planned))
@@ -306,6 +359,7 @@ impl Prepared {
         self.options.base = Some(base.clone());
         self.options.snapshots.clear();
         let mut images = self.resolve_images(context).await?;
+        stack_builds::check_not_overtaken(&self.built_inputs, &images.pins)?;
         let selected = (self.options.dependencies).select(&self.stack, &self.options.services);
         self.file_policies
             .pull(
@@ -366,7 +420,12 @@ impl Prepared {
             base,
             scope,
         };
-        let applied = operations::deployment::run(context, request).await?;
+        let requested_at = request.base.requested_at;
+        let applied = operations::deployment::run(context, request).await;
+        let applied = applied.map_err(|error| {
+            provenance::name_rival(error, &context.state(), &name, requested_at)
+        })?;
+        warnings.extend(provenance::superseded(&earlier, &context.state(), &name));
         warnings.extend((previewed.await).map_err(|error| EngineError::internal(&error))?);
         warnings.extend(applied.warnings);
         if has_routes {
@@ -438,8 +497,8 @@ fn drop_unpublished_ports(stack: &mut Stack, state: &State) -> Result<Vec<String
     Ok(warnings)
 }
 
-/// Returns the user at the other end of the socket, e.g. `ann@node1`, or only the host if a manager
-/// forwarded the request.
+/// Returns the user at the other end of the socket, such as `ann@example.com as root@node1` or `root@node1 from 203.0.113.7`,
+/// or only the host if a manager forwarded the request.
 pub(crate) fn user_of(context: &Context, request: &ApiRequest) -> String {
     if let Some(caller) = request.caller().filter(|caller| caller.scope.is_some()) {
         return caller.name.clone();
@@ -449,9 +508,16 @@ pub(crate) fn user_of(context: &Context, request: &ApiRequest) -> String {
     let host = node.map_or_else(|| context.node.to_string(), |node| node.name().to_owned());
     let of_web_view = request.header(USER_HEADER).map(str::to_owned);
     let of_socket = || request.socket().and_then(|socket| socket.peer_name());
-    match of_web_view.or_else(of_socket) {
-        Some(user) => format!("{user}@{host}"),
-        None => host,
+    let Some(user) = of_web_view.or_else(of_socket) else {
+        return host;
+    };
+    let of_ssh = request
+        .caller()
+        .and_then(|it| it.origin.strip_prefix("ssh "));
+    match (caller::author(request.headers()), of_ssh) {
+        (Some(author), _) => format!("{author} as {user}@{host}"),
+        (None, Some(address)) => format!("{user}@{host} from {address}"),
+        (None, None) => format!("{user}@{host}"),
     }
 }
 
@@ -462,7 +528,7 @@ pub(super) async fn deploy(
     name: &str,
 ) -> ApiResult<Json<Accepted>> {
     let base = begin(context, name).await?;
-    let prepared = Prepared::read(context, &mut request, name).await?;
+    let prepared = Prepared::read(context, &mut request, name, Purpose::Deploy).await?;
     Ok(Json(prepared.deploy(context, base).await?))
 }
 

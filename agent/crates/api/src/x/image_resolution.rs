@@ -21,7 +21,7 @@
 //! manager, the name may still refer to a stale image. The stack therefore records its image for
 //! each name (`StackRecord::images`), and that image takes precedence until the manager has a newer
 //! one. (This compares the managers' clocks, to the second.) Rollbacks and scaling do not change
-//! the record.
+//! the record. [`stack_builds`] has the rules for the images that a project builds.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,7 +42,7 @@ use wharfie_model::stack::Stack;
 use wharfie_model::time::Timestamp;
 use wharfie_sys::error_chain::ErrorChain;
 
-use super::login;
+use super::{login, stack_builds};
 use crate::Context;
 use crate::error::EngineError;
 
@@ -73,6 +73,8 @@ pub(super) struct Resolution<'a> {
     pub(super) is_deployed: bool,
     /// The image that the name has resolved to so far.
     pub(super) known: Option<ResolvedImage>,
+    /// The stack that builds the image.
+    pub(super) built_for: Option<&'a str>,
     /// The deploying user's credentials, keyed by registry.
     pub(super) logins: &'a BTreeMap<String, Secret>,
 }
@@ -119,11 +121,11 @@ pub(super) async fn resolve_all(
                 Baseline::Stack => image_of_stack(&state, &stack.name, &spec).or(of_service),
                 Baseline::Service => of_service,
             };
+            let is_built =
+                baseline == Baseline::Service || stack_builds::is_built_by(stack, &spec.image);
             let resolution = Resolution {
-                spec: &spec,
                 is_deployed: deployed.is_some(),
-                known,
-                logins,
+                ..Resolution::new(&spec, logins).in_stack(&stack.name, known.clone(), is_built)
             };
             let mut pin = match resolved.entry(resolution.key()) {
                 Entry::Occupied(entry) => entry.get().clone(),
@@ -143,6 +145,10 @@ pub(super) async fn resolve_all(
                     .await
                     .ok()
                     .map(RemoteImage::into_pin);
+            }
+            // Without a pin, the service would keep the build of a scope.
+            if pin.is_none() && known.is_some() && resolution.known.is_none() {
+                pin = Some(pull(context, &resolution, None).await?);
             }
             // The stack must not record a rolled-back service's image as the image for the name.
             let is_kept =
@@ -276,6 +282,13 @@ pub(super) async fn resolve(
     if context.images.resolve(&spec.image).is_err() {
         let _: Reference = spec.image.parse().map_err(ImageError::from)?;
     }
+    if let Some(stack) = resolution.built_for
+        && matches!(request.policy, PullPolicy::Missing | PullPolicy::Never)
+        && let known = resolution.known.as_ref()
+        && let Some(pin) = stack_builds::for_administrator(context, stack, &spec.image, known).await
+    {
+        return Ok(Some(pin));
+    }
     if context.state().nodes.len() <= 1 {
         return resolve_on_single_host(context, request, resolution.is_deployed).await;
     }
@@ -401,7 +414,22 @@ impl<'a> Resolution<'a> {
             spec,
             is_deployed: false,
             known: None,
+            built_for: None,
             logins,
+        }
+    }
+
+    /// Adds the image that the name has in a stack. A scope's build has that name only where the stack builds one.
+    pub(super) fn in_stack(
+        self,
+        stack: &'a str,
+        known: Option<ResolvedImage>,
+        is_built: bool,
+    ) -> Self {
+        Self {
+            known: known.filter(|it| is_built || it.pin.stored_as.is_none()),
+            built_for: is_built.then_some(stack),
+            ..self
         }
     }
 

@@ -8,11 +8,13 @@ use scheduler::assignment::{ServedRoute, given_certificate, served_routes};
 use scheduler::reachability;
 use scheduler::reconcile::slot;
 use scheduler::state::State;
+use scheduler::state::ingress::{is_ingress_node, ui_route};
 use wharfie_api_types::x::container::FreezerState;
 use wharfie_api_types::x::ingress::{CertificateStatus, IngressStatus, RouteStatus};
 use wharfie_ingress::{check_certificate, preference};
-use wharfie_model::http_route::{HttpRoute, RouteTls};
+use wharfie_model::http_route::{HttpRoute, RouteTls, UI_SERVICE};
 use wharfie_model::id::ContainerId;
+use wharfie_model::node::{NodeState, Role};
 use wharfie_model::stack::Stack;
 use wharfie_model::time::Timestamp;
 use wharfie_sys::certificate::validity;
@@ -54,6 +56,22 @@ pub(super) async fn status(context: &Context) -> ApiResult<Json<IngressStatus>> 
             });
         }
     }
+    routes.extend(ui_route(&state).map(|route| {
+        RouteStatus {
+            certificate: certificate(&state, &route, wall_time()),
+            host: route.host,
+            path: route.path,
+            service: UI_SERVICE.to_owned(),
+            port: route.port,
+            serving: (state.nodes.values())
+                .filter(|node| node.role == Role::Manager && node.state() == NodeState::Ready)
+                .filter(|node| is_ingress_node(&state, &node.id))
+                .count(),
+            paused: 0,
+            rules: Vec::new(),
+            problem: None,
+        }
+    }));
     routes.sort_by(|one, other| (&one.host, &one.path).cmp(&(&other.host, &other.path)));
     let mut problems = context.http_ingress.problems().await;
     problems.extend(reachability::blocked_ports(&state));

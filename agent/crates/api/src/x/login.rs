@@ -51,8 +51,14 @@ pub(super) fn parse(header: Option<&str>) -> Result<BTreeMap<String, Secret>, En
 pub(crate) fn of_request(
     request: &ApiRequest,
 ) -> Result<BTreeMap<String, Credentials>, EngineError> {
-    let logins = parse(request.header("x-registry-config"))?;
-    let logins = logins.into_iter();
+    of_header(request.header("x-registry-config"))
+}
+
+/// Like [`of_request`], from the value of `X-Registry-Config`.
+pub(super) fn of_header(
+    header: Option<&str>,
+) -> Result<BTreeMap<String, Credentials>, EngineError> {
+    let logins = parse(header)?.into_iter();
     Ok(logins
         .filter_map(|(registry, login)| Some((registry, credentials(&login)?)))
         .collect())

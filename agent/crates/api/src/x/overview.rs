@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use scheduler::control_plane::RaftStatus;
+use scheduler::control_plane::{RaftStatus, history};
 use scheduler::state::State;
 use scheduler::status::{self, ServiceStatus};
 use tokio::sync::watch;
@@ -68,6 +68,7 @@ impl Overview {
                 is_scalable: matches!(mode, Some(ServiceMode::Replicated { .. })),
                 urls: routes.map(HttpRoute::url).collect(),
                 ports: ports.map(PublishedPort::key).collect(),
+                commit: history::running_commit(state, &stack).map(ToString::to_string),
                 status,
             };
             ((stack, name), view)

@@ -12,7 +12,7 @@ use wharfie_model::image::ImagePin;
 use wharfie_model::stack::Stack;
 use wharfie_sys::clock::wall_time;
 
-use super::deploy::Prepared;
+use super::deploy::{Prepared, Purpose};
 use super::{delivery, image_resolution, shared_storage};
 use crate::Context;
 use crate::endpoint::body::Json;
@@ -26,12 +26,13 @@ pub(super) async fn plan(
     mut request: JsonRequest<DeployRequest>,
     name: &str,
 ) -> ApiResult<Json<PlanAnswer>> {
-    let mut prepared = Prepared::read(context, &mut request, name).await?;
+    let mut prepared = Prepared::read(context, &mut request, name, Purpose::Plan).await?;
     // A new image is looked up in the registry instead of being pulled.
     let policies = prepared.replace_pull_policies(PullPolicy::Missing);
     let mut images = prepared.resolve_images(context).await?;
     let asked: Vec<String> = (policies.into_iter())
         .chain(missing_images(context, &prepared, &images.pins))
+        .filter(|name| !prepared.unbuilt.contains(name))
         .collect();
     let answers =
         image_resolution::resolve_remotely(context, &prepared.stack, &asked, &prepared.logins);
@@ -162,7 +163,9 @@ pub(super) fn deployments(
         at: row.at,
         by: row.by.clone(),
         cause: row.cause,
-        commit: row.commit.clone(),
+        commit: row.commit.as_ref().map(|it| it.id.clone()),
+        is_dirty: row.commit.as_ref().is_some_and(|it| it.is_dirty),
+        build_log: row.build_log.clone(),
         changed: row.affected().cloned().collect(),
         outcome: row.outcome.clone(),
         restores: row.restores.clone(),

@@ -5,18 +5,19 @@ use std::sync::Arc;
 use super::stack_actions::{self, Action};
 use super::volumes::snapshots;
 use super::{
-    backups, build, delivery, deploy, former, history, host_paths, images, ingress, jobs, overview,
-    plan, project_files, run, volumes, watch,
+    backups, build, content, delivery, deploy, former, history, host_paths, images, ingress, jobs,
+    overview, plan, project_files, run, scoped, variables, volumes, watch,
 };
 use crate::Context;
+use crate::docker::content_kind::ContentKind;
 use crate::docker::{container_details, events, prune};
 use crate::endpoint::body::Json;
 use crate::endpoint::{DataEndpoint, HostEndpoint, StackEndpoint, ViewEndpoint};
-use crate::node_repository;
 use crate::request::ApiRequest;
 use crate::response::ApiResult;
 use crate::stuck_removal;
 use crate::typed::dispatch;
+use crate::{node_repository, proxy};
 
 pub(crate) async fn stack(
     context: Arc<Context>,
@@ -31,6 +32,8 @@ pub(crate) async fn stack(
         E::List => super::list(&context),
         E::UncleanStops => super::unclean_stops::list(&context, &request),
         E::Deploy { name } => deploy::deploy(&context, request, name).await,
+        E::Preflight { name } => Ok(super::preflight::get(&context, &request, name)),
+        E::ChangeVariables { name } => variables::change(&context, name, request.json_exact().await?).await,
         E::Status { name } => Ok(watch::status(&context, &request, name).await),
         E::Watch { name } => Ok(watch::watch(context.clone(), &request, name)),
         E::Why { name, service } => super::why(&context, name, service).await,
@@ -76,6 +79,9 @@ pub(crate) async fn data(
     endpoint: DataEndpoint,
 ) -> ApiResult {
     use DataEndpoint as E;
+    if let Some((target, path)) = scoped::delegation::of_context(&context, &request, &endpoint)? {
+        return proxy::forward(&context, request, target, &path).await;
+    }
     dispatch! { endpoint, request;
         E::BackUpVolume { name } => volumes::back_up(&context, &request, name).await,
         E::RestoreVolume { name } => volumes::restore(&context, request, name).await,
@@ -102,9 +108,16 @@ pub(crate) async fn data(
         E::ImageUsage => Ok(Json(delivery::nodes::usage(&context).await)),
         E::PruneNodes => Ok(Json(delivery::nodes::prune(&context, request.json().await?).await)),
         E::Build => build::build(context, request).await,
-        E::OpenBuildContext => build::open_context(&context, request).await,
-        E::UploadBuildContext { id } => build::receive(&context, request, id).await,
+        E::OpenBuildContext => build::open_context(&context, owner(&request).as_deref(), request).await,
+        E::UploadBuildContext { id } => build::receive(&context, owner(&request).as_deref(), request, id).await,
+        E::ReplaceSecret => content::replace(&context, request, ContentKind::Secret).await,
+        E::ReplaceConfig => content::replace(&context, request, ContentKind::Config).await,
     }
+}
+
+/// Returns the stack to which the caller's build contexts belong, if it is limited to one.
+fn owner(request: &ApiRequest) -> Option<String> {
+    request.scope().map(|scope| scope.stack.clone())
 }
 
 pub(crate) async fn view(
@@ -151,6 +164,9 @@ pub(crate) async fn host(
         E::HostPulls => Ok(Json(context.puller.status().await)),
         E::HostImageUsage => delivery::nodes::own_usage(&context).await.map(Json),
         E::PruneHost => delivery::nodes::prune_own(&context, request.json().await?).await.map(Json),
+        E::Build => build::build_for_manager(context, request.json_exact().await?).await,
+        E::OpenBuildContext { name } => build::open_context(&context, Some(name), request).await,
+        E::UploadBuildContext { name, id } => build::receive(&context, Some(name), request, id).await,
         E::GrantImage => Ok(delivery::prefetch::grant(&context, &request.json().await?)),
         E::PrefetchImage => delivery::prefetch::pull(&context, &request.json().await?).await,
         E::PluginStatuses => Ok(Json(context.plugins.statuses())),

@@ -21,6 +21,7 @@ use wharfie_model::cluster::Secret;
 use wharfie_model::container::NetworkMode;
 use wharfie_model::dependency::shared_with;
 use wharfie_model::id::NodeId;
+use wharfie_model::image::BuildOrigin;
 use wharfie_model::service::ServiceSpec;
 use wharfie_model::stack::Stack;
 use wharfie_model::stack_directory;
@@ -29,7 +30,7 @@ use super::deploy::{Prepared, check_name, user_of};
 use super::image_resolution::Resolution;
 use super::pull_override::FilePolicies;
 use super::restored_workers::wait_for_restored_workers;
-use super::{host_paths, image_resolution, login, project_files};
+use super::{host_paths, image_resolution, login, project_files, provenance, stack_builds};
 use crate::Context;
 use crate::docker::lifecycle::wait_for_state;
 use crate::endpoint::body::Json;
@@ -58,12 +59,23 @@ pub(super) async fn run(
             context.puller.login(registry, credentials);
         }
     }
-    let resolution = Resolution {
-        known: image_resolution::image_of_stack(&context.state(), name, &body.spec.container),
-        ..Resolution::new(&body.spec.container, &logins)
-    };
+    provenance::check_commit(body.commit.as_ref())?;
+    let (state, container) = (context.state(), &body.spec.container);
+    let known = image_resolution::image_of_stack(&state, name, container);
+    let is_built = stack_builds::is_built_by(&body.stack, &container.image);
+    let resolution = Resolution::new(container, &logins).in_stack(name, known, is_built);
     let pin = image_resolution::resolve(context, &resolution, &mut Vec::new()).await?;
+    let pins = pin.iter().map(|pin| (body.spec.name.clone(), pin.clone()));
+    stack_builds::check_not_overtaken(&body.built_inputs, &pins.collect())?;
+    if let Some(pin) = &pin {
+        let (by, commit) = (provenance::author(&request), body.commit.clone());
+        let deployer = (&BuildOrigin { by, commit }, body.built.as_slice());
+        stack_builds::check_meant(context, &body.stack, deployer, &container.image, pin).await?;
+    }
     Arc::make_mut(&mut body.spec.container).pin = pin;
+    let limit = scheduler::reconcile::home::node_limit(&state, name);
+    body.spec.node_limit =
+        (limit.filter(|_| body.spec.own_constraints().next().is_none())).cloned();
     set_aliases(&mut body);
     if body.no_deps {
         check_shared_services(&context.state(), name, &body.spec)?;
@@ -275,12 +287,14 @@ async fn deploy_dependencies(
         services,
         disabled,
         by,
+        commit: body.commit.clone(),
         ..DeployOptions::default()
     };
     let file_policies = FilePolicies::replace(&mut stack, body.pull, &body.built);
     let base = super::deploy::begin(context, &stack.name).await?;
     let mut prepared = Prepared::new(context, stack, options, logins, is_remote).await?;
     prepared.file_policies = file_policies;
+    prepared.built_inputs.clone_from(&body.built_inputs);
     prepared.deploy(context, base).await
 }
 

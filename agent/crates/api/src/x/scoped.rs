@@ -3,4 +3,5 @@
 
 pub(super) mod build;
 pub(super) mod copies;
+pub(super) mod delegation;
 pub(super) mod images;

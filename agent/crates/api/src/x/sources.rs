@@ -15,12 +15,14 @@ use http::StatusCode;
 use scheduler::control_plane::command::Command;
 use scheduler::control_plane::sources::{self, SourceCommand};
 use scheduler::state::State;
+use scheduler::state::ingress::ui_route;
 use wharfie_api_types::x::source::{NewSource, SourceView};
 use wharfie_model::source::{Source, SourceStatus};
 use wharfie_sys::body;
 use wharfie_sys::error_chain::ErrorChain;
 
 use self::repository::Repository;
+use super::variables;
 use crate::Context;
 use crate::endpoint::body::{Empty, Json};
 use crate::error::{EngineError, bad_request};
@@ -50,12 +52,37 @@ pub(super) async fn add(
         }
         Some(_) | None => {}
     }
+    if let Some(stored) = context
+        .state()
+        .variables
+        .get(&new.name)
+        .filter(|_| !new.replace)
+    {
+        let differs = |name: &&String| {
+            let value = stored.values.get(*name);
+            value.is_some() && value != new.variables.get(*name)
+        };
+        if let Some(name) = new.variables.keys().find(differs) {
+            return Err(EngineError::Hinted {
+                status: StatusCode::CONFLICT,
+                message: format!("stack `{}` already has another value for {name}", new.name),
+                hint: Some("Omit the variable, or add --replace to change it.".to_owned()),
+            });
+        }
+    }
     let probed = Repository::probe(&new.spec, &new.secrets).await;
     new.secrets.known_hosts = probed.map_err(|error| EngineError::Hinted {
         status: StatusCode::BAD_REQUEST,
         message: format!("cannot read {}: {}", new.spec.url, ErrorChain(&error)),
         hint: Some(error.hint().to_owned()),
     })?;
+    if !new.variables.is_empty() {
+        let changes = new
+            .variables
+            .into_iter()
+            .map(|(name, value)| (name, Some(value)));
+        variables::change(context, &new.name, changes.collect()).await?;
+    }
     let command = SourceCommand::Add {
         spec: Box::new(new.spec),
         secrets: Box::new(new.secrets),
@@ -149,6 +176,8 @@ fn view(state: &State, source: &Source) -> SourceView {
         spec: source.spec.clone(),
         is_paused: source.is_paused,
         has_webhook: source.secrets.webhook.is_some(),
+        webhook_url: (ui_route(state).filter(|_| source.secrets.webhook.is_some()))
+            .map(|route| format!("{}x/sources/{}/webhook", route.url(), source.name)),
         known_hosts: source.secrets.known_hosts.clone(),
         status: SourceStatus {
             deployed: sources::deployed_commit(state, source),

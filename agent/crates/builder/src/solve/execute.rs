@@ -100,6 +100,10 @@ impl Solver<'_> {
             Some(copied) => copied.digests.clone(),
             None => self.digests(&reads, &|| Some(self.notice())).await?,
         };
+        if let Some(read_files) = &mut *self.read_files.lock() {
+            let outside = (reads.iter().zip(&digests)).filter(|((_, it), _)| it.can_change());
+            read_files.insert(id, outside.map(|(_, it)| it.content.clone()).collect());
+        }
         let own_keys = self.keys(step, &inputs, &reads, &digests);
         let with_root = |own_keys: &Keys| match &inputs.root {
             Some(root) if is_independent => own_keys.on(&root.keys),

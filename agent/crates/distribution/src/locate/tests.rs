@@ -134,6 +134,7 @@ fn the_latest_image_wins_regardless_of_response_order() {
         let pin = ImagePin::new(id.to_owned(), None);
         (
             LocalImage {
+                build: None,
                 pin,
                 updated,
                 pushed: None,

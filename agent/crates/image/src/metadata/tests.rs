@@ -26,6 +26,7 @@ fn metadata(shorthand: &str) -> MetadataStore {
             updated: 0,
             is_cached: false,
             second_copy: None,
+            build: None,
         };
         let names = names
             .split_whitespace()

@@ -283,6 +283,13 @@ const EXAMPLES: &[(&str, &[Example])] = &[
         ],
     ),
     (
+        "env",
+        &[
+            ("Store the variables of a file", "env import production.env"),
+            ("Change one of them", "env set LOG_LEVEL=debug"),
+        ],
+    ),
+    (
         "secret",
         &[
             (

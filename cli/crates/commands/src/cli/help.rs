@@ -15,7 +15,8 @@ const GROUPS: [(&str, &[&str]); 8] = [
     (
         "Deployment Commands",
         &[
-            "plan", "rollout", "rollback", "scale", "job", "source", "watch", "check", "config",
+            "plan", "rollout", "rollback", "scale", "job", "source", "env", "watch", "check",
+            "config",
         ],
     ),
     (

@@ -39,10 +39,10 @@ pub(crate) struct Args {
     sbom: Option<String>,
     /// Check build configuration
     #[arg(long)]
-    check: bool,
+    pub(super) check: bool,
     /// Print equivalent bake file
     #[arg(long)]
-    print: bool,
+    pub(super) print: bool,
     /// Set memory limit for the build containers
     #[arg(short, long, value_name = "BYTES")]
     memory: Option<String>,

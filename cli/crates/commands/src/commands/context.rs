@@ -42,6 +42,12 @@ enum Command {
         #[arg(value_name = "CONTEXT")]
         name: String,
     },
+    /// Rename a context
+    Rename {
+        #[arg(value_name = "CONTEXT")]
+        name: String,
+        new_name: String,
+    },
     /// List contexts, including Docker's
     #[command(alias = "list")]
     Ls {
@@ -114,6 +120,18 @@ impl Args {
                 store.define(&name, definition)?;
                 output::line(&name);
                 output::note(format!("Successfully updated context \"{name}\""));
+            }
+            Command::Rename { name, new_name } => {
+                own(&store, &name)?;
+                check_name(&new_name)?;
+                if store.own(&new_name).is_some() {
+                    return Err(CliError::new(format!(
+                        "context `{new_name}` already exists"
+                    )));
+                }
+                context.unless_dry_run(format!("rename context {name} to {new_name}"))?;
+                store.rename(&name, &new_name)?;
+                output::line(&new_name);
             }
             Command::Ls { quiet, format } => {
                 view::list(context, &store, &selected()?, quiet, &format)?

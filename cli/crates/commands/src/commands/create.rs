@@ -36,7 +36,7 @@ pub(crate) struct Args {
     quiet_build: bool,
     #[command(flatten)]
     copy_data: up::CopyData,
-    /// Assume "yes" as answer to all prompts: recreate volumes whose options have changed, which deletes their data, and imply --copy-data
+    /// Assume "yes" as answer to all prompts: delete the data of volumes whose options have changed, deploy an older commit, override stored variables, and imply --copy-data
     #[arg(short, long = "yes")]
     yes: bool,
     /// Services to create [default: all]

@@ -23,6 +23,7 @@ use wharfie_model::quantity::plural;
 use wharfie_output as output;
 
 use super::CommandResult;
+use crate::consent::Consent;
 use crate::converge;
 use crate::converge::{Convergence, blocked_removals, overtaken, stack_path};
 use crate::deploy;
@@ -57,6 +58,9 @@ pub(crate) struct Args {
     /// Specify a shutdown timeout in seconds
     #[arg(short, long, value_name = "SECONDS", allow_negative_numbers = true)]
     timeout: Option<i64>,
+    /// Don't ask before deleting volumes on a remote cluster
+    #[arg(short, long)]
+    yes: bool,
     /// Services to remove [default: all, including networks]
     services: Vec<String>,
 }
@@ -93,6 +97,14 @@ impl Args {
         let Some(client) = context.existing_node().await? else {
             return Ok(nothing_to_remove(&project));
         };
+        if self.volumes {
+            let whose = match self.services.as_slice() {
+                [] => format!("project {project}"),
+                services => format!("{} in project {project}", services.join(", ")),
+            };
+            let data = format!("the volumes of {whose}");
+            Consent::of(self.yes, "--yes").require_for_deleting(context, &data)?;
+        }
         let had_orphans = self.remove_orphans
             && !self.services.is_empty()
             && self.take_down_orphans(context, &client, &names).await?;

@@ -7,8 +7,8 @@ use hyper::Method;
 use jiff::Timestamp;
 use scheduler::status::{ServicePhase, ServiceStatus};
 use wharfie_api_types::x::stack::{Accepted, DeploymentSummary, ServicesRequest};
+use wharfie_model::commit::Commit;
 use wharfie_model::deployment::{DeploymentCause, DeploymentOutcome};
-use wharfie_model::source::short_commit;
 use wharfie_output as output;
 use wharfie_output::Table;
 
@@ -175,7 +175,14 @@ fn history_table(rows: &[DeploymentSummary], now: Timestamp) -> String {
             row.number.to_string(),
             format!("{} ago", output::age(at, now)),
             match &row.commit {
-                Some(commit) => format!("{} (commit {})", row.by, short_commit(commit)),
+                Some(id) => {
+                    let commit = Commit {
+                        id: id.clone(),
+                        committed_at: None,
+                        is_dirty: row.is_dirty,
+                    };
+                    format!("{} (commit {commit})", row.by)
+                }
                 None => row.by.clone(),
             },
             format!("{services}{cause}"),

@@ -31,10 +31,12 @@ use super::CommandResult;
 use super::up::{self, CopyData, Pull};
 use crate::args::NameAndCommand;
 use crate::build::services::{BuildPolicy, build_for};
+use crate::consent::Consent;
 use crate::converge;
 use crate::converge::{Convergence, stack_path};
 use crate::deploy;
 use crate::deploy::project_files;
+use crate::deploy::review;
 use crate::error::{CliError, INTERRUPTED};
 use crate::exec_session;
 use crate::exec_session::{
@@ -136,6 +138,9 @@ pub(crate) struct Args {
     /// Suppress progress output from the build process
     #[arg(long)]
     quiet_build: bool,
+    /// Assume "yes" as answer to all prompts: run an older commit, override stored variables, and imply --copy-data
+    #[arg(short, long)]
+    yes: bool,
     #[command(flatten)]
     copy_data: CopyData,
     #[command(flatten)]
@@ -144,10 +149,9 @@ pub(crate) struct Args {
 
 impl Args {
     pub(crate) async fn run(self, context: &Context) -> CommandResult {
-        let mut project = context.load_to_run(ServiceSelection::new(
-            std::slice::from_ref(&self.target.name),
-            dependencies(self.no_deps),
-        ))?;
+        let name = std::slice::from_ref(&self.target.name);
+        let selection = ServiceSelection::new(name, dependencies(self.no_deps));
+        let mut project = context.load_to_run(selection)?;
         if self.no_deps {
             self.add_volumes_of_dependencies(context, &mut project)?;
         }
@@ -169,12 +173,13 @@ impl Args {
         }
         let client = context.node().await?;
         let policy = BuildPolicy::of_flags(self.build, false);
-        let built = build_for(context, &client, &project, policy, self.quiet_build).await?;
-        if built.contains(&self.target.name) {
+        let commit = review::check(context, &project, selection, Consent::of(self.yes, "--yes"))?;
+        let builds = build_for(context, &client, &project, policy, self.quiet_build).await?;
+        if builds.services.contains(&self.target.name) {
             Arc::make_mut(&mut spec.container).pull_policy = PullPolicy::Missing;
         }
         if let Some(files) = project_files::attach_to_run(&client, &mut project, &mut spec).await? {
-            (files.send(&client, |data| self.copy_data.decide(data))).await?;
+            (files.send(&client, |data| self.copy_data.or_yes(self.yes).decide(data))).await?;
         }
         let before = converge::status(&client, &project.name).await?;
         context
@@ -195,7 +200,9 @@ impl Args {
             no_deps: self.no_deps,
             use_aliases: self.use_aliases,
             pull: self.pull.and_then(Pull::policy),
-            built,
+            built: builds.services,
+            built_inputs: builds.inputs,
+            commit,
             stack: project.stack,
         };
         let path = stack_path(&project.name, "/run");

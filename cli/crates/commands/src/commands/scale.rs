@@ -10,6 +10,9 @@ pub(crate) struct Args {
     /// Don't start linked services
     #[arg(long)]
     no_deps: bool,
+    /// Assume "yes" as answer to all prompts: use an older commit, and override stored variables
+    #[arg(short, long)]
+    yes: bool,
     #[arg(required = true, value_name = "SERVICE=NUM", value_parser = parse_scale)]
     scale: Vec<(String, u32)>,
 }
@@ -20,6 +23,7 @@ impl Args {
             detach: true,
             no_recreate: true,
             no_deps: self.no_deps,
+            yes: self.yes,
             services: self.scale.iter().map(|(name, _)| name.clone()).collect(),
             scale: self.scale,
             ..up::Args::default()

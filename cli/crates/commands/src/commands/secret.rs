@@ -4,6 +4,7 @@ use std::fs;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -12,15 +13,20 @@ use hyper::Method;
 use serde::Serialize;
 use serde_json::Value;
 use wharfie_api_types::docker::secret::{SecretCreated, SecretInspect, SecretSpec};
-use wharfie_client::escape;
+use wharfie_api_types::x::stack::ContentRollout;
+use wharfie_client::{Client, escape};
 use wharfie_model::sorted_json;
 use wharfie_output as output;
 use wharfie_output::template::{RowFormat, parse_inspect_format};
 
 use super::CommandResult;
 use super::resource::{Filter, filtered, inspect_all, label_list, parse_labels, remove_all};
+use crate::converge::{self, AcceptedDeployment};
+use crate::deploy::interruptible;
 use crate::error::CliError;
 use crate::project::Context;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Manage external secrets and configs
 #[derive(Debug, clap::Args)]
@@ -39,6 +45,9 @@ enum Command {
         /// Secret labels (KEY=VALUE); may be repeated
         #[arg(short, long = "label", value_name = "KEY=VALUE")]
         labels: Vec<String>,
+        /// Replace its content if it exists, and update the services that use it
+        #[arg(long)]
+        replace: bool,
         name: String,
         /// File to read, `-` for STDIN
         #[arg(default_value = "-")]
@@ -98,7 +107,12 @@ impl Args {
     pub(crate) async fn run(self, context: &Context) -> CommandResult {
         let path = if self.config { "/configs" } else { "/secrets" };
         match self.command {
-            Command::Create { labels, name, file } => {
+            Command::Create {
+                labels,
+                replace,
+                name,
+                file,
+            } => {
                 let body = SecretSpec {
                     name,
                     labels: parse_labels(&labels),
@@ -106,8 +120,17 @@ impl Args {
                     ..SecretSpec::default()
                 };
                 let client = context.node().await?;
-                let path = format!("{path}/create");
-                let _: SecretCreated = client.send_json(Method::POST, &path, &body).await?;
+                if replace {
+                    let path = format!("/x{path}");
+                    let rollouts: Vec<ContentRollout> =
+                        client.send_json(Method::PUT, &path, &body).await?;
+                    for rollout in &rollouts {
+                        interruptible(wait_for(&client, rollout)).await?;
+                    }
+                } else {
+                    let path = format!("{path}/create");
+                    let _: SecretCreated = client.send_json(Method::POST, &path, &body).await?;
+                }
                 output::line(&body.name);
                 Ok(ExitCode::SUCCESS)
             }
@@ -140,6 +163,26 @@ impl Args {
                 inspect_all(&context.client().await?, &names, format.as_ref(), path).await
             }
         }
+    }
+}
+
+/// Waits until the services have the new content.
+async fn wait_for(client: &Client, rollout: &ContentRollout) -> Result<(), CliError> {
+    let (stack, scope) = (&rollout.stack, rollout.services.as_slice());
+    output::note(format!("Updating {} in project {stack}", scope.join(", ")));
+    let revision = rollout.revision;
+    let accepted = AcceptedDeployment { revision, scope };
+    loop {
+        let status = converge::status(client, stack).await?;
+        if !accepted.is_undecided(&status) {
+            let checked = accepted.check_not_failed(&status);
+            return checked.map_err(|it| {
+                it.context(format!(
+                    "the content was replaced, but project {stack} does not use it"
+                ))
+            });
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -12,7 +12,7 @@ use jiff::Timestamp;
 use tokio::time::{Instant, sleep};
 use wharfie_api_types::x::source::SourceView;
 use wharfie_client::{Client, escape};
-use wharfie_model::source::short_commit;
+use wharfie_model::commit::short_commit;
 use wharfie_output as output;
 
 use super::CommandResult;

@@ -19,6 +19,7 @@ use scheduler::status::{ServicePhase, StackStatus};
 use wharfie_api_types::x::stack::DeployRequest;
 use wharfie_client::{ApiError, Client, credentials};
 use wharfie_compose::Project;
+use wharfie_model::commit::Commit;
 use wharfie_model::container::PullPolicy;
 use wharfie_model::service::{AnonymousVolumes, DependencyCondition, ServiceMode};
 use wharfie_model::stack::Stack;
@@ -28,10 +29,11 @@ pub(super) use self::copy_data::CopyData;
 use super::watcher::Watcher;
 use super::{CommandResult, pull};
 use crate::build::services::{BuildPolicy, build_for, unbuilt};
+use crate::consent::Consent;
 use crate::converge;
 use crate::converge::{Convergence, Goal, Wait, stack_path};
 use crate::deploy;
-use crate::deploy::project_files;
+use crate::deploy::{project_files, review};
 use crate::error::CliError;
 use crate::operation;
 use crate::plan;
@@ -141,9 +143,12 @@ pub(crate) struct Args {
     pub(super) plan_file: Option<PathBuf>,
     #[command(flatten)]
     pub(super) copy_data: CopyData,
-    /// Assume "yes" as answer to all prompts: recreate volumes whose options have changed, which deletes their data, and imply --copy-data
+    /// Assume "yes" as answer to all prompts: delete the data of volumes whose options have changed, deploy an older commit, override stored variables, and imply --copy-data
     #[arg(short, long = "yes")]
     pub(super) yes: bool,
+    /// Whether a watcher repeats the deployment, which the user has already been told about.
+    #[arg(skip)]
+    pub(super) is_repeated: bool,
     /// Services to start [default: all]
     pub(super) services: Vec<String>,
 }
@@ -189,6 +194,7 @@ pub(super) fn redeploy<'a>(
         build: true,
         no_deps: true,
         quiet_build,
+        is_repeated: true,
         services: vec![service.to_owned()],
         ..Args::default()
     };
@@ -312,11 +318,12 @@ impl Args {
         let mut project = context.load_for_up(selection)?;
         self.check_service_names(context, &project.stack)?;
         let client = context.existing_node().await?;
+        let commit = review::check(context, &project, selection, Consent::Given)?;
         if let Some(client) = client.as_ref().filter(|_| self.yes) {
             changed_volumes::preview(client, &mut project.stack).await?;
         }
         let policy = BuildPolicy::of_flags(self.build, self.no_build);
-        let unbuilt = unbuilt(client.as_ref(), &project, policy).await?;
+        let unbuilt = unbuilt(context, client.as_ref(), &project, policy).await?;
         for service in &unbuilt {
             output::note(format!(
                 "{service}: its image will be built first, and may change as a result. `wharfie plan --build` builds it and shows the outcome."
@@ -329,6 +336,7 @@ impl Args {
         // A plan always describes `up -d`.
         let options = DeployOptions {
             rerun: Vec::new(),
+            commit,
             ..self.options(context, &project)
         };
         let request = DeployRequest {
@@ -352,6 +360,7 @@ impl Args {
             self.quiet_build,
         )
         .await
+        .map(|builds| builds.services)
     }
 
     /// Loads a previously planned deployment.
@@ -399,9 +408,15 @@ impl Args {
         self.check_service_names(context, &project.stack)?;
         let client = context.node().await?;
         let policy = BuildPolicy::of_flags(self.build, self.no_build);
-        let built = build_for(context, &client, &project, policy, self.quiet_build).await?;
+        let commit = self.review(context, &project, selection)?;
+        let builds = build_for(context, &client, &project, policy, self.quiet_build).await?;
+        let built = builds.services;
         let files = project_files::attach(Some(&client), &mut project).await?;
-        let options = self.options(context, &project);
+        let options = DeployOptions {
+            commit,
+            build_log: builds.log,
+            ..self.options(context, &project)
+        };
         let scope: Vec<String> = options
             .dependencies
             .select(&project.stack, &self.services)
@@ -467,11 +482,29 @@ impl Args {
                 .collect(),
             request: DeployRequest {
                 built,
+                built_inputs: builds.inputs,
                 ..self.request(project.stack, options)
             },
             scope,
             before,
         })
+    }
+
+    /// Says what the deployment does to a shared stack, and asks where that may be a mistake. Returns its commit.
+    fn review(
+        &self,
+        context: &Context,
+        project: &Project,
+        selection: ServiceSelection<'_>,
+    ) -> Result<Option<Commit>, CliError> {
+        let consent = Consent::of(self.yes || self.is_repeated, "--yes");
+        if !self.is_repeated && !self.is_scale() {
+            review::print_exposure(context, &project.stack)?;
+        }
+        if self.renew_anon_volumes {
+            consent.require_for_deleting(context, "the anonymous volumes of the services")?;
+        }
+        review::check(context, project, selection, consent)
     }
 
     /// Checks that there is a service to start, and the services that are named in options.

@@ -20,6 +20,7 @@ pub(super) use self::data::warn_about_lost_data;
 use super::CommandResult;
 use super::prune::{self, PruneTarget};
 use super::resource::{Filter, filtered, inspect_all, label_list, parse_labels};
+use crate::consent::Consent;
 use crate::error::CliError;
 use crate::project::Context;
 
@@ -61,7 +62,7 @@ enum Command {
     },
     /// Remove one or more volumes
     Rm {
-        /// Force the removal of one or more volumes, ignoring volumes that do not exist
+        /// Force the removal of one or more volumes, ignoring volumes that do not exist, and without asking on a remote cluster
         #[arg(short, long)]
         force: bool,
         #[arg(required = true)]
@@ -206,6 +207,8 @@ impl Args {
             }
             Command::Rm { force, volumes } => {
                 let client = context.client().await?;
+                let data = format!("the data in {}", volumes.join(", "));
+                Consent::of(force, "--force").require_for_deleting(context, &data)?;
                 let mut failed = Vec::new();
                 for name in &volumes {
                     let force = if force { "1" } else { "0" };

@@ -10,7 +10,7 @@
 mod raw_json;
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
 
 use wharfie_api_types::x::build::BuildEvent;
@@ -21,7 +21,14 @@ use crate::args::ProgressMode;
 use crate::progress::{EventStatus, Progress, ProgressEvent};
 
 /// Progress display for one or more concurrent builds.
-pub struct BuildProgress(RefCell<Mode>);
+pub struct BuildProgress {
+    mode: RefCell<Mode>,
+    /// The last lines in the plain format, whatever is displayed.
+    log: RefCell<(PlainProgress, VecDeque<String>)>,
+}
+
+/// More than the history keeps.
+const MAX_LOG_LINES: usize = 400;
 
 enum Mode {
     Board(Progress, BTreeMap<StepKey, String>),
@@ -52,23 +59,40 @@ impl BuildProgress {
     /// Creates the display. `board` is used on a terminal and for JSON.
     pub fn new(mode: ProgressMode, board: Progress) -> Self {
         let is_terminal = output::stderr_is_terminal();
-        Self(RefCell::new(match mode {
+        let mode = RefCell::new(match mode {
             ProgressMode::Quiet => Mode::Quiet,
             ProgressMode::RawJson => Mode::RawJson(RawJsonProgress::default()),
             ProgressMode::Tty | ProgressMode::Json => Mode::Board(board, BTreeMap::new()),
             ProgressMode::Auto if is_terminal => Mode::Board(board, BTreeMap::new()),
             ProgressMode::Auto | ProgressMode::Plain => Mode::Plain(PlainProgress::default()),
-        }))
+        });
+        let log = RefCell::default();
+        Self { mode, log }
     }
 
-    pub fn show(&self, name: &str, event: BuildEvent) {
-        match &mut *self.0.borrow_mut() {
+    /// Returns the end of the output, for the history.
+    pub(crate) fn log(&self) -> String {
+        let lines = &self.log.borrow().1;
+        lines.iter().flat_map(|line| [line, "\n"]).collect()
+    }
+
+    pub fn show(&self, name: &str, mut event: BuildEvent) {
+        let (plain, lines) = &mut *self.log.borrow_mut();
+        let new = plain.show(name, event.clone(), Instant::now());
+        lines.extend(new.iter().map(|line| output::ellipsis(line, 1000)));
+        lines.drain(..lines.len().saturating_sub(MAX_LOG_LINES));
+        if let BuildEvent::Output { text, .. } = &mut event {
+            *text = output::masked(text).into_owned();
+        }
+        match &mut *self.mode.borrow_mut() {
             Mode::Quiet => {}
             Mode::Plain(plain) => plain
                 .show(name, event, Instant::now())
                 .iter()
                 // Like logs, these lines have what a program has printed.
-                .for_each(|line| output::raw_stderr(format!("{line}\n").as_bytes())),
+                .for_each(|line| {
+                    output::raw_stderr(format!("{}\n", output::masked(line)).as_bytes())
+                }),
             Mode::RawJson(raw) => {
                 if let Some(status) = raw.status(name, event, jiff::Timestamp::now()) {
                     output::note(status.to_string());
@@ -87,7 +111,7 @@ impl BuildProgress {
     pub(crate) fn built(&self, name: &str, id: &str, names: &[String]) {
         let lines = std::iter::once(format!("writing image {id} done"))
             .chain(names.iter().map(|name| format!("naming to {name} done")));
-        if let Mode::Plain(plain) = &mut *self.0.borrow_mut() {
+        if let Mode::Plain(plain) = &mut *self.mode.borrow_mut() {
             let title = titled(name, "exporting to image");
             let number = plain.steps.len() + 1;
             output::note(format!("\n#{number} {title}"));
@@ -105,7 +129,7 @@ impl BuildProgress {
 
     /// Draws the final state of the table.
     pub fn finish(&self) {
-        if let Mode::Board(board, _) = &mut *self.0.borrow_mut() {
+        if let Mode::Board(board, _) = &mut *self.mode.borrow_mut() {
             board.redraw();
         }
     }

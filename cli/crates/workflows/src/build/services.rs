@@ -31,12 +31,15 @@ pub async fn build_services(
 ) -> Result<BTreeMap<String, Built>, CliError> {
     let mut requests = BTreeMap::new();
     let mut fetched = Vec::new();
+    let commit = context.known_commit();
     for (service, build) in builds {
         let failed = |error: CliError| error.context(format!("cannot build service {service}"));
         let build = with_secret_outputs(context, build).map_err(failed)?;
         let prepared = fetched_request(context, &build).await;
         let (mut request, files) = prepared.map_err(failed)?;
         request.limits = limits.clone();
+        request.stack = context.known_stack().map(str::to_owned);
+        request.origin.commit.clone_from(&commit);
         fetched.extend(files);
         requests.insert(service.as_str(), request);
     }
@@ -176,6 +179,7 @@ impl BuildPolicy {
 
 /// Returns the services whose images a command would build.
 pub async fn unbuilt(
+    context: &Context,
     client: Option<&Client>,
     project: &Project,
     policy: BuildPolicy,
@@ -186,6 +190,7 @@ pub async fn unbuilt(
             BuildPolicy::Never => false,
             BuildPolicy::Always => true,
             BuildPolicy::Missing if build.always => true,
+            BuildPolicy::Missing if stack_has(context, build) => false,
             BuildPolicy::Missing => match client {
                 Some(client) => !is_here(client, &build.image).await?,
                 None => true,
@@ -217,15 +222,24 @@ async fn platforms_of_nodes(
     Ok(build.platforms.iter().filter(is_needed).cloned().collect())
 }
 
-/// Builds the images that a project needs before its containers start. Returns the services whose
-/// images were built.
+/// What a command has built.
+#[derive(Clone, Debug, Default)]
+pub struct Builds {
+    pub services: Vec<String>,
+    /// As in [`Built::inputs`], by service.
+    pub inputs: BTreeMap<String, String>,
+    /// The end of the output.
+    pub log: String,
+}
+
+/// Builds the images that a project needs before its containers start.
 pub async fn build_for(
     context: &Context,
     client: &Client,
     project: &Project,
     policy: BuildPolicy,
     quiet: bool,
-) -> Result<Vec<String>, CliError> {
+) -> Result<Builds, CliError> {
     let mut wanted: BTreeMap<String, ServiceBuild> = BTreeMap::new();
     let mut candidates: Vec<&String> = project.builds.keys().collect();
     while let Some(service) = candidates.pop() {
@@ -237,7 +251,9 @@ pub async fn build_for(
             _ if wanted.contains_key(service) => false,
             BuildPolicy::Never => false,
             BuildPolicy::Always => true,
-            BuildPolicy::Missing => build.always || !exists(client, build).await?,
+            BuildPolicy::Missing => {
+                build.always || !stack_has(context, build) && !exists(client, build).await?
+            }
         };
         if is_wanted {
             let depends_on = &build.depends_on;
@@ -250,7 +266,7 @@ pub async fn build_for(
         }
     }
     if wanted.is_empty() {
-        return Ok(Vec::new());
+        return Ok(Builds::default());
     }
     let mode = if quiet {
         ProgressMode::Quiet
@@ -259,11 +275,34 @@ pub async fn build_for(
     };
     let progress = BuildProgress::new(mode, context.progress("Building"));
     let unlimited = Resources::default();
-    deploy::cancellable(build_services(
+    let built = deploy::cancellable(build_services(
         context, client, &wanted, &unlimited, &progress,
     ))
     .await?;
-    Ok(wanted.into_keys().collect())
+    // Of several builds under one name, the last one has it.
+    let is_only = |service: &String| {
+        let image = wanted.get(service).map(|it| &it.image);
+        wanted
+            .values()
+            .filter(|it| Some(&it.image) == image)
+            .count()
+            == 1
+    };
+    let inputs = built.into_iter().filter(|(service, _)| is_only(service));
+    Ok(Builds {
+        inputs: (inputs.filter_map(|(service, it)| Some((service, it.inputs?)))).collect(),
+        services: wanted.into_keys().collect(),
+        log: progress.log(),
+    })
+}
+
+/// Returns whether the stack has a build of this image, whoever has made it. Its key may also name a platform.
+fn stack_has(context: &Context, build: &ServiceBuild) -> bool {
+    let mut keys = context
+        .preflight()
+        .into_iter()
+        .flat_map(|it| &it.built_images);
+    keys.any(|key| key.split(' ').next() == Some(&build.image))
 }
 
 /// Returns whether the node has the image.

@@ -30,8 +30,8 @@ impl AcceptedDeployment<'_> {
     /// Fails if a later deployment has changed one of the command's services.
     pub fn check_not_superseded(&self, stack: &StackStatus) -> Result<(), CliError> {
         match self.superseded(stack) {
-            Some((service, by)) => Err(with_history(format!(
-                "another command has changed service {service}, in deployment {by}"
+            Some((service, DeploymentStatus { number, by, .. })) => Err(with_history(format!(
+                "another command has changed service {service}, in deployment {number} by {by}"
             ))),
             None => Ok(()),
         }
@@ -53,9 +53,13 @@ impl AcceptedDeployment<'_> {
                 DeploymentOutcome::Failed(reason) | DeploymentOutcome::Canceled(reason) => Err(
                     with_history(format!("deployment {number} has failed: {reason}")),
                 ),
-                DeploymentOutcome::Superseded(by) => Err(with_history(format!(
-                    "deployment {by} has superseded deployment {number}"
-                ))),
+                DeploymentOutcome::Superseded(later) => {
+                    let row = stack.deployments.iter().find(|it| it.number == *later);
+                    let by = row.map(|it| format!(" by {}", it.by)).unwrap_or_default();
+                    Err(with_history(format!(
+                        "deployment {later}{by} has superseded deployment {number}"
+                    )))
+                }
                 DeploymentOutcome::Completed | DeploymentOutcome::InProgress => Ok(()),
             },
         )
@@ -67,12 +71,12 @@ impl AcceptedDeployment<'_> {
         })
     }
 
-    /// Returns a service that a later deployment has changed, and the number of that deployment.
-    fn superseded<'s>(&self, stack: &'s StackStatus) -> Option<(&'s String, u64)> {
+    /// Returns a service that a later deployment has changed, and that deployment.
+    fn superseded<'s>(&self, stack: &'s StackStatus) -> Option<(&'s String, &'s DeploymentStatus)> {
         let deployments = stack.deployments.iter();
         deployments
             .filter(|deployment| deployment.revision > self.revision)
-            .find_map(|later| Some((self.shared_service(later)?, later.number)))
+            .find_map(|later| Some((self.shared_service(later)?, later)))
     }
 
     fn shared_service<'s>(&self, deployment: &'s DeploymentStatus) -> Option<&'s String> {
@@ -95,6 +99,7 @@ mod tests {
             deployments: vec![DeploymentStatus {
                 number: 2,
                 revision,
+                by: String::new(),
                 services: vec![service.to_owned()],
                 outcome,
             }],

@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use scheduler::reconcile::data::host_paths::overlaps;
 use wharfie_api_types::x::stack::DeployRequest;
-use wharfie_client::{Client, Endpoint};
+use wharfie_client::Client;
 use wharfie_compose::Project;
 use wharfie_model::container::{BindCopy, MountSource};
 use wharfie_model::content_template::is_template;
@@ -47,7 +47,7 @@ async fn are_sent(client: &Client, project: &Project) -> Result<bool, CliError> 
             .iter()
             .chain(&project.stack.written_paths))
         .any(|path| layout.name(path).is_some());
-    let is_remote = !matches!(client.endpoint(), Endpoint::Unix(_));
+    let is_remote = client.is_remote();
     Ok(is_remote && has_own && !client.has_scope().await?)
 }
 
@@ -76,7 +76,7 @@ pub async fn attach_to_run(
     project: &mut Project,
     spec: &mut ServiceSpec,
 ) -> Result<Option<ProjectFiles>, CliError> {
-    let is_remote = !matches!(client.endpoint(), Endpoint::Unix(_));
+    let is_remote = client.is_remote();
     if let Some(service) = project
         .stack
         .services
@@ -136,7 +136,7 @@ async fn relocate(
     let on_node = |path: String| layout.name(&path).map_or(path, |it| format!("{top}/{it}"));
     let written = std::mem::take(&mut stack.written_paths).into_iter();
     stack.written_paths = written.map(on_node).chain([top.clone()]).collect();
-    stack.working_dir = format!("{top}/{}", layout.name_of_directory());
+    stack.move_to(format!("{top}/{}", layout.name_of_directory()));
     bind_copy::warn_about_unsent(client, stack, &directory);
     Ok((!scan.listing().digests.is_empty()).then(|| ProjectFiles::new(scan, stack, directory)))
 }

@@ -295,7 +295,7 @@ async fn check_is_wharfie(name: &str, client: &Client) -> Result<(), CliError> {
 }
 
 /// Returns the text of all Compose files that exist.
-fn concatenate(sources: &[Source], files: &dyn Files) -> io::Result<String> {
+pub(super) fn concatenate(sources: &[Source], files: &dyn Files) -> io::Result<String> {
     let mut all = String::new();
     for source in sources {
         match &source.text {

@@ -57,6 +57,7 @@ impl Resolver<'_> {
         let schedule = self.schedule(node);
         self.check_awaited_schedules(name, node);
         ServiceSpec {
+            node_limit: None,
             name: name.to_owned(),
             container: Arc::new(container),
             mode: deploy::mode_of(node, schedule.as_deref()),

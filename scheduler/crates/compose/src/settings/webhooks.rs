@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use wharfie_model::sha256::Sha256;
+pub use wharfie_model::alert_receiver::AlertFormat;
+use wharfie_model::alert_receiver::{AlertReceiver, DEFAULT_DELAY, webhook_id};
 use wharfie_syntax::value::parse_duration;
 
 use super::{Reader, is_http_url};
@@ -34,23 +35,15 @@ pub enum Subscription {
     Audit,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AlertFormat {
-    Json,
-    Ntfy,
-    Slack,
-    Discord,
-}
-
-impl AlertFormat {
-    const ALL: [Self; 4] = [Self::Json, Self::Ntfy, Self::Slack, Self::Discord];
-
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Json => "json",
-            Self::Ntfy => "ntfy",
-            Self::Slack => "slack",
-            Self::Discord => "discord",
+impl From<&AlertReceiver> for Webhook {
+    fn from(receiver: &AlertReceiver) -> Self {
+        Self {
+            url: receiver.url.clone(),
+            subscription: Subscription::Alerts {
+                format: receiver.format,
+                delay: DEFAULT_DELAY,
+            },
+            secret_file: None,
         }
     }
 }
@@ -63,9 +56,7 @@ impl Webhook {
             Subscription::Alerts { format, .. } => format.as_str(),
             Subscription::Audit => "audit",
         };
-        let digest: [u8; 32] = Sha256::digest(format!("{kind} {}", self.url).as_bytes());
-        let id = (digest.iter().take(8)).fold(0, |id, byte| (id << 8) | u64::from(*byte));
-        format!("{id:016x}")
+        webhook_id(kind, &self.url)
     }
 
     /// Returns the ID if the webhook receives alerts.
@@ -73,9 +64,6 @@ impl Webhook {
         matches!(self.subscription, Subscription::Alerts { .. }).then(|| self.id())
     }
 }
-
-/// Longer than a restart of the agent, and than an election.
-const DEFAULT_DELAY: Duration = Duration::from_secs(30);
 
 /// The keys of `filters`.
 const EVENT_FILTERS: [&str; 9] = [

@@ -3,7 +3,7 @@
 //! The first deployment chooses it, and later ones keep it, whichever node they come through:
 //!
 //! 1. the node with data that the stack has kept since `down`, preferring the deploying node;
-//! 2. the deploying node, if it accepts containers;
+//! 2. the deploying node, if it accepts the stack's containers;
 //! 3. the node of the first container that needs a home node. This also replaces a node that was removed.
 //!
 //! [`ties`](super::ties) says which services must run there.
@@ -16,7 +16,8 @@ use wharfie_model::content_template::is_template;
 use wharfie_model::copies::Copies;
 use wharfie_model::data::Data;
 use wharfie_model::id::NodeId;
-use wharfie_model::node::{Availability, NodeState};
+use wharfie_model::node::{Availability, Node, NodeState};
+use wharfie_model::node_limit::NodeLimit;
 use wharfie_model::service::{ServiceMode, ServiceSpec};
 use wharfie_model::stack::StackRecord;
 use wharfie_model::survey::Survey;
@@ -28,6 +29,17 @@ use crate::state::{Change, Draft, State};
 pub fn of<'a>(state: &'a State, stack: &str) -> Option<&'a NodeId> {
     let home = state.stacks.get(stack)?.home.as_ref();
     home.filter(|home| state.nodes.contains_key(*home))
+}
+
+/// Returns whether a stack's [limit](StackRecord::node_limit) allows a node.
+pub(super) fn is_within_limit(state: &State, stack: &str, node: &Node) -> bool {
+    node_limit(state, stack).is_none_or(|limit| limit.allows(node))
+}
+
+/// Returns a stack's [limit](StackRecord::node_limit), if it is in force.
+pub fn node_limit<'a>(state: &'a State, stack: &str) -> Option<&'a NodeLimit> {
+    let limit = state.stacks.get(stack)?.node_limit.as_ref();
+    limit.filter(|limit| limit.applies_to(state.nodes.values().map(Arc::as_ref)))
 }
 
 /// Stores the home node and the nodes with devices, after a deployment has stored its services.
@@ -103,6 +115,7 @@ fn choose<'a>(state: &'a State, stack: &str, origin: &NodeId) -> Option<&'a Node
         .filter(|node| {
             node.state() == NodeState::Ready && node.availability == Availability::Active
         })
+        .filter(|node| is_within_limit(state, stack, node))
         .map(|node| &node.id);
     let own = holders.iter().find(|node| **node == origin);
     own.or(holders.first()).copied().or(deploying)

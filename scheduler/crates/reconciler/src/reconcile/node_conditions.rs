@@ -44,7 +44,8 @@ impl<'a> NodeConditions<'a> {
         if (state.nodes.values()).any(|node| !node.health.host.blocked_ports.is_empty()) {
             let routed = state.services.values().filter(|it| it.has_routes());
             let routes = routed.flat_map(|service| &service.spec.routes);
-            needed_ports.extend(routes.flat_map(|route| route.host_ports()));
+            let of_ui = crate::state::ingress::ui_route(state);
+            needed_ports.extend(routes.chain(&of_ui).flat_map(|route| route.host_ports()));
         }
         Self {
             state,

@@ -27,6 +27,7 @@ use wharfie_model::task::{DesiredState, StopRequest, Task, TaskStatus};
 use wharfie_model::time::Timestamp;
 use wharfie_model::ui_access::UiAccess;
 use wharfie_model::unclean_stop::UncleanStop;
+use wharfie_model::variables::StackVariables;
 use wharfie_model::volume::Volume;
 
 use super::RequestId;
@@ -64,6 +65,9 @@ pub enum Change {
     RemoveStack(String),
     SetSource(Arc<Source>),
     RemoveSource(String),
+    SetVariables(Arc<StackVariables>),
+    /// By stack.
+    RemoveVariables(String),
     SetService(Arc<Service>),
     /// Also removes its slots.
     RemoveService(ServiceId),

@@ -1,6 +1,7 @@
 //! Which nodes and networks carry the traffic for published ports.
 
 use wharfie_model::container::{NetworkAttachment, NetworkMode, PublishedPort};
+use wharfie_model::http_route::HttpRoute;
 use wharfie_model::id::{NetworkId, NodeId};
 use wharfie_model::network::Network;
 use wharfie_model::service::{Service, ServiceSpec};
@@ -19,6 +20,12 @@ pub fn is_ingress_node(state: &State, node: &NodeId) -> bool {
     let cluster = state.cluster.as_ref();
     let label = cluster.and_then(|cluster| cluster.settings.ingress_label.as_ref());
     label.is_none_or(|label| (state.nodes.get(node)).is_some_and(|node| label.is_on(node)))
+}
+
+/// Returns the route of the web UI, if the cluster has a domain for it.
+pub fn ui_route(state: &State) -> Option<HttpRoute> {
+    let domain = state.cluster.as_ref()?.settings.ui_domain.as_ref()?;
+    Some(HttpRoute::of_ui(domain))
 }
 
 /// Returns a sort key: the network with the highest key gets the default route.

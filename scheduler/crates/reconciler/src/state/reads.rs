@@ -94,6 +94,7 @@ impl State {
             nodes: watcher.table(&before.nodes, &self.nodes),
             stacks: watcher.table(&before.stacks, &self.stacks),
             sources: watcher.table(&before.sources, &self.sources),
+            variables: watcher.table(&before.variables, &self.variables),
             services: watcher.table(&before.services, &self.services),
             slots: watcher.table(&before.slots, &self.slots),
             tasks: watcher.table(&before.tasks, &self.tasks),

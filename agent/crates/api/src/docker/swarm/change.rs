@@ -269,6 +269,7 @@ async fn deploy(
         }),
         working_dir: record.map_or_else(String::new, |record| record.working_dir.clone()),
         config_files: record.map_or_else(Vec::new, |record| record.config_files.clone()),
+        built_images: BTreeSet::new(),
         written_paths: record.map_or_else(BTreeSet::new, |record| record.written_paths.clone()),
         ..Stack::default()
     };

@@ -9,6 +9,7 @@ import { get, logOut } from "./api.js";
 import { followAudit } from "./audit.js";
 import { History } from "./charts.js";
 import { openDialog } from "./confirm.js";
+import { Reports, showAlerts, showSources } from "./deployments.js";
 import { element, setAttribute, setText } from "./dom.js";
 import { followEvents } from "./events.js";
 import { clock } from "./format.js";
@@ -26,6 +27,7 @@ const part = (id) => document.getElementById(id);
 const picture = new Picture();
 const history = new History(() => draw());
 const live = new Live(picture, () => draw());
+const reports = new Reports(() => draw());
 const panel = new ServicePanel(part("service"), history);
 /** The views that follow a stream of their own, and the function that ends each open stream. */
 const STREAMS = { events: followEvents, audit: followAudit };
@@ -55,6 +57,9 @@ function drawNow() {
   setAttribute(part("overview"), "class", service && "divided");
   const filter = part("filter").value.trim();
   showProblems(part("problems"), picture);
+  reports.refresh();
+  showAlerts(part("alerts"), reports.alerts);
+  showSources(part("sources"), reports.sources);
   showNodes(part("nodes"), picture, history, filter, service && keyOf(service));
   showServices(part("services"), picture, history, filter, service && keyOf(service));
   panel.show(service, section === "log" ? "/log" : "");

@@ -1,10 +1,9 @@
 // Lists services by stack. Services with problems are also listed at the top.
 
-import { get, stackPath } from "./api.js";
 import { line } from "./charts.js";
-import { confirmChange, openDialog } from "./confirm.js";
+import { showDeployments } from "./deployments.js";
 import { element, keepRows, setAttribute, setText, urlLink } from "./dom.js";
-import { age, bytes, count, cpus, date } from "./format.js";
+import { age, bytes, count, cpus } from "./format.js";
 import { isPresent, keyOf, matches, stateOf, summaryOf } from "./picture.js";
 
 const MAX_PROBLEMS = 6;
@@ -138,27 +137,4 @@ function showUse(cell, points, name) {
   cell.dataset.at = last.at;
   const text = `${cpus(last.cpu)}, ${bytes(last.memory)}`;
   cell.replaceChildren(line(points, "cpu", `CPU usage of ${name} in recent hours`), element("span", {}, text));
-}
-
-/** The deployments of a stack, with a button to roll back to each. */
-async function showDeployments(stack) {
-  const title = `Deployments of ${stack}`;
-  openDialog(title, element("p", {}, "Reading…"));
-  try {
-    const deployments = await get(stackPath(stack, "deployments"));
-    const rows = deployments.reverse().map((row, index) => {
-      const outcome = typeof row.outcome === "string" ? row.outcome.replaceAll("_", " ")
-        : row.outcome.superseded ? `superseded by deployment ${row.outcome.superseded}` : `failed: ${row.outcome.failed ?? row.outcome.canceled}`;
-      const back = element("button", { type: "button", class: "change", onclick: () => confirmChange({
-        title: `Roll back ${stack} to deployment ${row.number}?`, verb: "Roll back", stack, action: "rollback", body: { to: row.number },
-      }) }, "Roll back…");
-      return element("tr", {},
-        element("th", { scope: "row" }, String(row.number)), element("td", {}, date(row.at)), element("td", {}, row.by),
-        element("td", {}, row.changed.join(", ") || "settings"), element("td", {}, outcome), element("td", {}, index > 0 && back));
-    });
-    const head = element("tr", {}, ...["", "When", "By", "Changed", "Result", ""].map((text) => element("th", { scope: "col" }, text)));
-    openDialog(title, rows.length ? element("table", { class: "plain" }, head, ...rows) : element("p", {}, "No deployments yet."));
-  } catch (error) {
-    openDialog(title, element("p", { class: "error" }, error.message));
-  }
 }

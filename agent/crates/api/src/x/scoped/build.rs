@@ -26,13 +26,13 @@ use crate::scope::image_name;
 pub(in crate::x) type ContextLock = Flock<File>;
 
 /// Returns the key of a context, which no other stack's or administrator's key can equal.
-pub(in crate::x) fn context_key(scope: &StackScope, key: &str) -> String {
-    format!("{}\0{key}", scope.stack)
+pub(in crate::x) fn context_key(stack: &str, key: &str) -> String {
+    format!("{stack}\0{key}")
 }
 
 /// Marks a context as the scope's.
-pub(in crate::x) fn claim(scope: &StackScope, copy: &CacheMount) -> io::Result<()> {
-    fs::write(copy.owner(), &scope.stack)
+pub(in crate::x) fn claim(stack: &str, copy: &CacheMount) -> io::Result<()> {
+    fs::write(copy.owner(), stack)
 }
 
 /// Locks one of the scope's contexts.
@@ -41,21 +41,44 @@ pub(in crate::x) fn claim(scope: &StackScope, copy: &CacheMount) -> io::Result<(
 ///
 /// Returns a 403 error if the context is not the scope's, or is not open.
 pub(in crate::x) fn lock(
-    scope: &StackScope,
+    stack: &str,
     copy: Option<&CacheMount>,
     mode: FlockArg,
 ) -> Result<ContextLock, EngineError> {
-    let is_own = |file: &File| io::read_to_string(file).is_ok_and(|owner| owner == scope.stack);
+    let is_own = |file: &File| io::read_to_string(file).is_ok_and(|owner| owner == stack);
     let file = copy.and_then(|copy| File::open(copy.owner()).ok());
     let Some(file) = file.filter(is_own) else {
-        return Err(Refusal::of(scope, "a build context that it has not sent", None).into());
+        let (stack, grants) = (stack.to_owned(), BTreeSet::new());
+        let scope = StackScope { stack, grants };
+        return Err(Refusal::of(&scope, "a build context that it has not sent", None).into());
     };
     Flock::lock(file, mode).map_err(|(_, error)| {
         EngineError::Conflict(format!("the build context is in use: {error}"))
     })
 }
 
-/// Checks a build, and gives it the scope's own tags and caches. `kept` has the contexts that clients have sent.
+/// Locks the contexts of a confined build. `kept` has the contexts that clients have sent.
+///
+/// # Errors
+///
+/// Same as [`lock`].
+pub(in crate::x) fn lock_contexts(
+    request: &BuildRequest,
+    kept: &[CacheMount],
+) -> Result<Vec<ContextLock>, EngineError> {
+    let Some(Confinement { scope, .. }) = &request.confinement else {
+        return Ok(Vec::new());
+    };
+    let named = (request.contexts.values()).filter(|it| !it.starts_with("docker-image://"));
+    let directories = named.map(Path::new).chain([request.context.as_path()]);
+    let locks = directories.map(|directory| {
+        let copy = kept.iter().find(|copy| copy.files() == directory);
+        lock(&scope.stack, copy, FlockArg::LockSharedNonblock)
+    });
+    locks.collect()
+}
+
+/// Checks a build, and gives it the scope's own tags and the limits of its quotas.
 ///
 /// # Errors
 ///
@@ -64,14 +87,16 @@ pub(in crate::x) async fn confine(
     context: &Context,
     scope: &StackScope,
     request: &mut BuildRequest,
-    kept: &[CacheMount],
-) -> Result<Vec<ContextLock>, EngineError> {
+) -> Result<Confinement, EngineError> {
     check_options(scope, request)?;
-    let named = (request.contexts.values()).filter(|it| !it.starts_with("docker-image://"));
-    let mut locks = Vec::new();
-    for directory in named.map(Path::new).chain([request.context.as_path()]) {
-        let copy = kept.iter().find(|copy| copy.files() == directory);
-        locks.push(lock(scope, copy, FlockArg::LockSharedNonblock)?);
+    request.stack = Some(scope.stack.clone());
+    let limits = &mut request.limits;
+    if let Some(bytes) = scope.quota(GrantKind::Memory) {
+        let own = limits.memory_limit.filter(|it| (1..bytes).contains(it));
+        limits.memory_limit = own.or(Some(bytes));
+    }
+    if let Some(millis) = scope.quota(GrantKind::Cpus) {
+        (limits.cpu_limit_millis, limits.cpu_quota) = (Some(millis), None);
     }
     let mut confinement = Confinement {
         scope: scope.clone(),
@@ -86,16 +111,17 @@ pub(in crate::x) async fn confine(
     let own = (confinement.bases.values()).filter(|name| name.starts_with(image_name::REGISTRY));
     request.fresh_bases.extend(own.cloned());
     for tag in &mut request.tags {
-        *tag = image_name::of(scope, tag)?;
+        *tag = image_name::of(&scope.stack, tag)?;
     }
-    request.confinement = Some(confinement);
-    Ok(locks)
+    Ok(confinement)
 }
 
 /// Like the rules for a stack, this names every field, so that a new one does not compile until it is decided.
 fn check_options(scope: &StackScope, request: &BuildRequest) -> Result<(), Refusal> {
     let BuildRequest {
-        // `confine` checks or replaces these.
+        // The handler, `confine` and `lock_contexts` check or replace these.
+        stack: _,
+        origin: _,
         context: _,
         contexts: _,
         text: _,
@@ -203,23 +229,22 @@ async fn admit_bases(
             continue;
         }
         let name: Reference = base.parse().map_err(ImageError::from)?;
-        let own = image_name::of(scope, &base)?;
+        let own = image_name::of(&scope.stack, &base)?;
         let pulls = request.pull && !request.fresh_bases.contains(&base);
-        let admitted = if !pulls && images::exists(context, &own).await {
-            Admitted::Own(own)
-        } else {
-            let login = request.logins.get(name.registry()).cloned();
-            let platform = request.platforms.first().map(String::as_str);
-            images::admit_foreign(context, scope, &base, platform, login).await?
-        };
-        let replacement = match admitted {
-            Admitted::Own(own) => own,
-            Admitted::Granted => base.clone(),
-            Admitted::Pinned(pin) => {
-                let digest = pin.digest.unwrap_or(pin.id);
-                format!("{}@{digest}", name.repository())
-            }
-        };
+        if !pulls && images::exists(context, &own).await {
+            bases.insert(base, own);
+            continue;
+        }
+        let login = request.logins.get(name.registry()).cloned();
+        let platform = request.platforms.first().map(String::as_str);
+        let replacement =
+            match images::admit_foreign(context, scope, &base, platform, login).await? {
+                Admitted::Granted => base.clone(),
+                Admitted::Pinned(pin) => {
+                    let digest = pin.digest.unwrap_or(pin.id);
+                    format!("{}@{digest}", name.repository())
+                }
+            };
         bases.insert(base, replacement);
     }
     Ok(())

@@ -2,7 +2,7 @@
 //!
 //! | the first that applies | the image |
 //! |---|---|
-//! | the scope has built one under the name | that build, under its [own name](image_name) |
+//! | one was built for the stack under the name | the [latest](stack_builds) of those builds |
 //! | the name is granted | whatever it is for an administrator |
 //! | the stack has been deployed with the name, and the policy asks for no pull | the same image |
 //! | the registry gives it to the caller's own login, or to anybody | that digest |
@@ -20,7 +20,7 @@ use tokio::time::timeout;
 use wharfie_distribution::puller::ImageRequest;
 use wharfie_image::{Credentials, ImageError, Platform, Reference};
 use wharfie_model::cluster::Secret;
-use wharfie_model::container::{ContainerSpec, MountSource, PullPolicy};
+use wharfie_model::container::{ContainerSpec, PullPolicy};
 use wharfie_model::image::{ImagePin, mount_pin_key, registry_of};
 use wharfie_model::scope::{GrantKind, StackScope};
 use wharfie_model::stack::Stack;
@@ -30,21 +30,27 @@ use crate::Context;
 use crate::error::EngineError;
 use crate::scope::image_name;
 use crate::x::image_resolution::image_of_stack;
-use crate::x::login;
+use crate::x::{login, stack_builds};
 
 const REGISTRY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The origin of an image that a scope may use.
 pub(super) enum Admitted {
-    /// A build of the scope, with its own name.
-    Own(String),
     Granted,
     /// Only this image, whatever the nodes have under the name.
     Pinned(ImagePin),
 }
 
-/// Gives the scope's builds their own names in a stack, and returns the pins of the images from registries. The images
-/// of `unbuilt` do not exist yet.
+/// Returns the services that have the image of one of these.
+pub(in crate::x) fn with_same_images(stack: &Stack, services: &[String]) -> Vec<String> {
+    let named = services.iter().filter_map(|name| stack.services.get(name));
+    let images = BTreeSet::from_iter(named.map(|it| &it.container.image));
+    let same = (stack.services.values()).filter(|it| images.contains(&it.container.image));
+    same.map(|service| service.name.clone()).collect()
+}
+
+/// Returns the pins of a stack's images, except for granted ones. The images of `unbuilt` do not exist yet, so only a plan may
+/// have any.
 ///
 /// # Errors
 ///
@@ -75,16 +81,11 @@ pub(in crate::x) async fn admit_stack(
             ));
         }
         for (pin_key, spec) in images {
-            let admitted = if to_build.contains(&spec.image) {
-                Admitted::Own(image_name::of(scope, &spec.image)?)
-            } else {
-                admit_container(context, scope, &spec, logins).await?
-            };
-            match admitted {
-                Admitted::Own(own) if pin_key == *name => container.image = own,
-                Admitted::Own(own) => rename_mounted(container, &spec.image, &own),
-                Admitted::Granted => {}
-                Admitted::Pinned(pin) => drop(pins.insert(pin_key, pin)),
+            if !to_build.contains(&spec.image) {
+                let admitted = admit_container(context, scope, &spec, logins).await?;
+                if let Admitted::Pinned(pin) = admitted {
+                    pins.insert(pin_key, pin);
+                }
             }
         }
     }
@@ -98,17 +99,12 @@ async fn admit_container(
     logins: &BTreeMap<String, Secret>,
 ) -> Result<Admitted, EngineError> {
     let state = context.state();
-    let is_deployed = |spec: &ContainerSpec| image_of_stack(&state, &scope.stack, spec);
     if matches!(spec.pull_policy, PullPolicy::Missing | PullPolicy::Never) {
-        let own = ContainerSpec {
-            image: image_name::of(scope, &spec.image)?,
-            ..spec.clone()
-        };
-        if is_deployed(&own).is_some() || exists(context, &own.image).await {
-            return Ok(Admitted::Own(own.image));
-        }
-        if let Some(known) = is_deployed(spec).filter(|_| !is_granted(scope, &spec.image)) {
-            return Ok(Admitted::Pinned(known.pin));
+        let known = image_of_stack(&state, &scope.stack, spec);
+        let built = stack_builds::for_scope(context, &scope.stack, &spec.image, known.as_ref());
+        let deployed = || known.clone().filter(|_| !is_granted(scope, &spec.image));
+        if let Some(pin) = built.await.or_else(|| Some(deployed()?.pin)) {
+            return Ok(Admitted::Pinned(pin));
         }
     }
     let login = logins.get(registry_of(&spec.image));
@@ -199,16 +195,6 @@ pub(super) fn is_granted(scope: &StackScope, image: &str) -> bool {
         ];
         (forms.into_iter()).any(|form| scope.allows(&GrantKind::Image.of(form)))
     })
-}
-
-fn rename_mounted(container: &mut ContainerSpec, from: &str, to: &str) {
-    for mount in &mut container.mounts {
-        if let MountSource::Image { image, .. } = &mut mount.source
-            && image.as_str() == from
-        {
-            to.clone_into(image);
-        }
-    }
 }
 
 #[cfg(test)]

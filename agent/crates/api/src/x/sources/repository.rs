@@ -18,7 +18,9 @@ use nix::sys::stat::Mode;
 use thiserror::Error;
 use tokio::time::timeout;
 use url::Url;
+use wharfie_model::commit::is_commit;
 use wharfie_model::scope::{GrantKind, StackScope};
+use wharfie_model::sha256::Sha256;
 use wharfie_model::source::{SourceSecrets, SourceSpec};
 use wharfie_syntax::source_url::redact_urls;
 use wharfie_sys::git::{Git, GitError, History};
@@ -29,6 +31,7 @@ use wharfie_sys::{tasks, tree};
 const LIST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The server writes part of Git's messages, and they are replicated.
 const MAX_MESSAGE_CHARS: usize = 500;
+const TAGS: &str = "refs/tags/";
 /// Submodules can contain each other without end.
 const MAX_REPOSITORIES: usize = 200;
 
@@ -46,6 +49,8 @@ pub(crate) enum RepositoryError {
     Git { action: String, message: String },
     #[error("the repository has no branch or tag `{0}`")]
     UnknownReference(String),
+    #[error("no file in the commit matches the path `{0}`")]
+    UnknownPath(String),
     #[error(
         "the submodule {0} is on another server, which needs `--allow fetch=HOST` and an HTTPS URL"
     )]
@@ -67,7 +72,10 @@ impl RepositoryError {
             Self::ForeignSubmodule(_) | Self::TooManySubmodules => {
                 "Change `.gitmodules`, or omit --recurse-submodules."
             }
-            Self::UnknownReference(_) => "Pass a branch, a tag or a full commit ID to --ref.",
+            Self::UnknownReference(_) => {
+                "Pass a branch, a tag, a pattern for tags or a full commit ID to --ref."
+            }
+            Self::UnknownPath(_) => "Pass a path from the root of the repository to --path.",
         }
     }
 }
@@ -91,6 +99,15 @@ pub(crate) struct Head {
     pub(crate) commit: String,
     /// The name to fetch, such as `refs/heads/main`.
     name: String,
+}
+
+/// The files of a commit.
+pub(crate) struct Checkout {
+    pub(crate) commit: String,
+    /// Seconds since the Unix epoch, as Git prints them.
+    pub(crate) committed_at: String,
+    /// `None` if the source has no paths.
+    pub(crate) paths_digest: Option<String>,
 }
 
 pub(crate) struct Repository {
@@ -156,24 +173,34 @@ impl Repository {
     /// Asks the server what the reference points to, without fetching anything.
     pub(crate) async fn head(&self) -> Result<Head, RepositoryError> {
         let reference = &self.spec.reference;
-        let names = candidates(reference);
-        let mut arguments = vec!["ls-remote", "--", self.spec.url.as_str()];
+        let mut arguments = vec!["ls-remote"];
+        let names = if self.spec.follows_tags() {
+            arguments.push("--sort=-version:refname");
+            candidates(&format!("{TAGS}{}", reference.trim_start_matches(TAGS)))
+        } else {
+            candidates(reference)
+        };
+        arguments.extend(["--", self.spec.url.as_str()]);
         arguments.extend(names.iter().map(String::as_str));
         let listing = timeout(LIST_TIMEOUT, self.git.run(&arguments)).await;
         let listing = listing.map_err(|_| RepositoryError::Timeout {
             action: "ls-remote".to_owned(),
         })??;
-        find(&listing, reference)
-            .ok_or_else(|| RepositoryError::UnknownReference(reference.clone()))
+        let head = if self.spec.follows_tags() {
+            first_tag(&listing, reference.contains("*-")).and_then(|tag| find(&listing, tag))
+        } else {
+            find(&listing, reference)
+        };
+        head.ok_or_else(|| RepositoryError::UnknownReference(reference.clone()))
     }
 
-    /// Fills an empty directory with the files, without `.git`. Returns their commit, which is newer than `head` if a push
-    /// came in between.
+    /// Fills an empty directory with the files, without `.git`. Their commit is newer than `head` if a push came in
+    /// between.
     pub(crate) async fn check_out(
         &self,
         head: &Head,
         directory: &Path,
-    ) -> Result<String, RepositoryError> {
+    ) -> Result<Checkout, RepositoryError> {
         let git = self.git.owning(directory);
         git.init(&self.spec.url, &head.commit).await?;
         match git.fetch(&head.name, History::Shallow).await {
@@ -185,10 +212,29 @@ impl Repository {
         if self.spec.has_submodules {
             self.check_out_submodules(directory).await?;
         }
+        let committed_at = git.run(&["log", "-1", "--format=%ct"]).await?;
+        let paths_digest = self.paths_digest(&git).await?;
         // It differs between two checkouts of a commit, so `COPY .` would never be cached.
         let metadata = directory.join(".git");
         tasks::blocking::<_, io::Error>(move || tree::remove(&metadata)).await?;
-        Ok(commit)
+        Ok(Checkout {
+            commit,
+            committed_at,
+            paths_digest,
+        })
+    }
+
+    async fn paths_digest(&self, git: &Git) -> Result<Option<String>, RepositoryError> {
+        let mut digest = Sha256::new();
+        for path in &self.spec.paths {
+            let files = git.run(&["ls-files", "--stage", "--", path]).await?;
+            // A misspelled path would never change.
+            if files.is_empty() {
+                return Err(RepositoryError::UnknownPath(path.clone()));
+            }
+            digest.update(files);
+        }
+        Ok((!self.spec.paths.is_empty()).then(|| hex::encode(digest.finalize())))
     }
 
     /// Goes level by level, because each commit chooses servers, which the node contacts from the host's network.
@@ -312,6 +358,8 @@ fn settings(spec: &SourceSpec, secrets: &SourceSecrets) -> Vec<(String, String)>
     let mut settings = vec![
         ("maintenance.auto".to_owned(), "false".to_owned()),
         ("gc.auto".to_owned(), "0".to_owned()),
+        // `v2.0.0-rc1` comes before `v2.0.0`.
+        ("versionsort.suffix".to_owned(), "-".to_owned()),
     ];
     if let (Some(token), Ok(url)) = (&secrets.token, Url::parse(&spec.url)) {
         let login = match token.reveal() {
@@ -372,9 +420,15 @@ fn find(listing: &str, reference: &str) -> Option<Head> {
     })
 }
 
-/// Returns whether this is a complete SHA-1 or SHA-256 object ID.
-fn is_commit(text: &str) -> bool {
-    matches!(text.len(), 40 | 64) && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+/// Returns the name of the first tag in the output of `git ls-remote`. A name such as `v2.0-rc1` is that of a pre-release.
+fn first_tag(listing: &str, with_prereleases: bool) -> Option<&str> {
+    let is_suffix =
+        |it: &[u8]| matches!(it, [b'0'..=b'9', b'-', next] if next.is_ascii_alphabetic());
+    let is_wanted = |name: &str| with_prereleases || !name.as_bytes().windows(3).any(is_suffix);
+    let mut names = listing
+        .lines()
+        .filter_map(|line| Some(line.split_once('\t')?.1));
+    names.find(|name| name.starts_with(TAGS) && !name.ends_with("^{}") && is_wanted(name))
 }
 
 #[cfg(test)]

@@ -7,13 +7,12 @@ use url::Url;
 use wharfie_api_types::x::source::NewSource;
 use wharfie_compose::discover::check_project_name;
 use wharfie_model::source::SourceSecrets;
+use wharfie_model::variables::{self, VariableError};
 
 /// The name is also part of file names and host names.
 const MAX_NAME_BYTES: usize = 63;
 /// Anyone who can reach the port may guess a webhook secret, at any rate.
 const MIN_WEBHOOK_SECRET_BYTES: usize = 16;
-/// Variables with these prefixes would configure the program that deploys, instead of the stack.
-const RESERVED_PREFIXES: [&str; 3] = ["WHARFIE_", "DOCKER_", "LD_"];
 
 #[derive(Debug, Error, PartialEq, Eq)]
 pub(super) enum InvalidSource {
@@ -49,10 +48,8 @@ pub(super) enum InvalidSource {
         "the webhook secret must have at least {MIN_WEBHOOK_SECRET_BYTES} characters: create one with `openssl rand -hex 20`"
     )]
     WebhookSecret,
-    #[error(
-        "the variable `{0}` cannot be set: use letters, digits and `_`, without the prefixes WHARFIE_, DOCKER_ and LD_"
-    )]
-    Variable(String),
+    #[error(transparent)]
+    Variable(#[from] VariableError),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -71,7 +68,7 @@ pub(super) fn check(source: &NewSource) -> Result<(), InvalidSource> {
     if !is_reference(&spec.reference) {
         return Err(InvalidSource::Reference(spec.reference.clone()));
     }
-    if let Some(file) = spec.files.iter().find(|file| !is_within(file)) {
+    if let Some(file) = (spec.files.iter().chain(&spec.paths)).find(|it| !is_within(it)) {
         return Err(InvalidSource::File(file.clone()));
     }
     if spec.timeout_seconds == 0 {
@@ -82,11 +79,10 @@ pub(super) fn check(source: &NewSource) -> Result<(), InvalidSource> {
     if secret.is_some_and(|secret| secret.reveal().len() < MIN_WEBHOOK_SECRET_BYTES) {
         return Err(InvalidSource::WebhookSecret);
     }
-    let mut variables = source.secrets.environment.iter();
-    match variables.find(|(name, value)| !is_variable(name) || value.reveal().contains('\0')) {
-        Some((name, _)) => Err(InvalidSource::Variable(name.clone())),
-        None => Ok(()),
+    for (name, value) in &source.variables {
+        variables::check(name, value.reveal())?;
     }
+    Ok(())
 }
 
 fn transport(text: &str) -> Result<Transport, InvalidSource> {
@@ -134,21 +130,15 @@ fn check_credentials(secrets: &SourceSecrets, transport: Transport) -> Result<()
     }
 }
 
-/// Rejects what Git would read as an option, a pattern or a refspec (git-check-ref-format(1)).
+/// Rejects what Git would read as an option or a refspec (git-check-ref-format(1)).
 fn is_reference(text: &str) -> bool {
-    let is_special = |c: char| c.is_whitespace() || c.is_control() || "~^:?*[\\".contains(c);
+    let is_special = |c: char| c.is_whitespace() || c.is_control() || "~^:\\".contains(c);
     !text.is_empty() && !text.starts_with(['-', '+']) && !text.contains(is_special)
 }
 
 fn is_within(file: &str) -> bool {
     let is_plain = |part| matches!(part, Component::Normal(_) | Component::CurDir);
     !file.is_empty() && !file.contains('\0') && Path::new(file).components().all(is_plain)
-}
-
-fn is_variable(name: &str) -> bool {
-    !name.is_empty()
-        && (name.bytes()).all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
-        && !RESERVED_PREFIXES.iter().any(|it| name.starts_with(it))
 }
 
 #[cfg(test)]
@@ -168,6 +158,7 @@ mod tests {
                 ..SourceSpec::default()
             },
             secrets: SourceSecrets::default(),
+            variables: [].into(),
             replace: false,
         };
         change(&mut source);
@@ -197,7 +188,7 @@ mod tests {
     #[test]
     fn no_value_is_an_option_or_leaves_the_repository() {
         assert!(check_with(|it| it.spec.reference = "feature/a-1".into()).is_ok());
-        for reference in ["", "--all", "+main", "a:b", "v*", "a b"] {
+        for reference in ["", "--all", "+main", "a:b", "a b"] {
             assert!(check_with(|it| it.spec.reference = reference.into()).is_err());
         }
         assert!(check_with(|it| it.spec.files = vec!["./deploy/prod.yaml".into()]).is_ok());
@@ -217,6 +208,6 @@ mod tests {
         assert!(check_with(|it| it.secrets.ssh_key = secret("PRIVATE KEY")).is_err());
         assert!(check_with(|it| it.secrets.webhook = secret("short")).is_err());
         let host = ("WHARFIE_HOST".to_owned(), Secret::default());
-        assert!(check_with(|it| it.secrets.environment = [host].into()).is_err());
+        assert!(check_with(|it| it.variables = [host].into()).is_err());
     }
 }

@@ -119,6 +119,7 @@ fn stack(name: &str) -> StackRecord {
         working_dir: String::new(),
         config_files: Vec::new(),
         written_paths: [].into(),
+        node_limit: None,
         home: None,
         device_nodes: BTreeMap::new(),
         removal: None,

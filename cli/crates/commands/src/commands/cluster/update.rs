@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use hyper::Method;
 use scheduler::control_plane::command::{ClusterUpdate, IngressNodes};
 use wharfie_client::Client;
+use wharfie_model::alert_receiver::AlertReceiver;
 use wharfie_model::cluster::{MAX_HEARTBEAT_MILLIS, MIN_HEARTBEAT_MILLIS, Secret};
 use wharfie_model::node::NodeLabel;
 use wharfie_output as output;
@@ -45,6 +46,15 @@ pub(super) struct Args {
     /// Rebalance automatically once a node has been available for this long, e.g. `5m`
     #[arg(long, value_name = "DURATION|off", value_parser = rebalance_after)]
     rebalance_after: Option<u64>,
+    /// Send alerts to a URL, in the format json, ntfy, slack or discord; may be repeated
+    #[arg(long, value_name = "FORMAT=URL")]
+    alert_add: Vec<AlertReceiver>,
+    /// Stop sending alerts to a URL, or to all URLs at a host; may be repeated
+    #[arg(long, value_name = "URL|HOST")]
+    alert_rm: Vec<String>,
+    /// Domain at which the managers serve the web UI, and accept tokens and webhooks; an empty string removes it
+    #[arg(long, value_name = "DOMAIN")]
+    ui_domain: Option<String>,
     #[arg(long, hide = true)]
     task_history_limit: Option<String>,
     #[arg(long, hide = true)]
@@ -66,6 +76,9 @@ impl Args {
             ingress_nodes: self.ingress_nodes,
             fence_command: self.fence_command.map(Secret::new),
             rebalance_after_millis: self.rebalance_after,
+            add_alert_receivers: self.alert_add,
+            remove_alert_receivers: self.alert_rm,
+            ui_domain: self.ui_domain,
             ..ClusterUpdate::default()
         };
         if update == ClusterUpdate::default() && self.autolock.is_none() {
@@ -76,6 +89,11 @@ impl Args {
             .send(Method::POST, "/x/cluster/settings", &update)
             .await?;
         output::line("The cluster was updated.");
+        if let Some(domain) = update.ui_domain.filter(|it| !it.is_empty()) {
+            output::note(format!(
+                "The web UI is at https://{domain} once that name leads to the managers and `wharfie ingress ls` shows its certificate. Log in with a token from `wharfie token create NAME`."
+            ));
+        }
         match self.autolock {
             Some(autolock) => super::lock::set_autolock(client, autolock, false).await,
             None => Ok(ExitCode::SUCCESS),

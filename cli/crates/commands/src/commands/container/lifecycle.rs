@@ -12,6 +12,7 @@ use wharfie_client::{ApiError, Client, escape, url};
 use wharfie_output as output;
 
 use crate::commands::resource::success_unless;
+use crate::consent::Consent;
 use crate::error::{CliError, CommandResult};
 use crate::exec_session::{
     AfterExit, AttachedOutputs, ContainerSession, DetachKeys, SignalTarget, StdinMode, TtyMode,
@@ -160,6 +161,10 @@ impl KillArgs {
 impl RmArgs {
     pub(super) async fn run(self, context: &Context) -> CommandResult {
         let client = context.client().await?;
+        if self.volumes {
+            let data = format!("the anonymous volumes of {}", self.containers.join(", "));
+            Consent::of(self.force, "--force").require_for_deleting(context, &data)?;
+        }
         let flag = |is_set: bool| if is_set { "1" } else { "0" };
         let query = [("force", flag(self.force)), ("v", flag(self.volumes))];
         let remove = async |container: &str| {

@@ -13,6 +13,7 @@ use crate::progress::testing::parse_stack;
 
 fn show(model: &mut Model, services: &str) {
     let view = |status| ServiceView {
+        commit: None,
         urls: Vec::new(),
         ports: Vec::new(),
         stack: "shop".to_owned(),

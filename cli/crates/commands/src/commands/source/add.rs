@@ -15,6 +15,7 @@ use wharfie_output as output;
 use wharfie_syntax::value::parse_duration;
 
 use super::{SOURCES, path};
+use crate::commands::env;
 use crate::error::CliError;
 
 #[derive(Debug, clap::Args)]
@@ -24,12 +25,15 @@ pub(super) struct Args {
     name: String,
     /// URL of the repository, as for `git clone`
     url: String,
-    /// Branch, tag or full commit ID; HEAD is the default branch
+    /// Branch, tag, full commit ID, or a pattern such as 'v*' for the tag with the highest version; HEAD is the default branch
     #[arg(long = "ref", value_name = "REF", default_value = "HEAD")]
     reference: String,
     /// Compose file in the repository; may be repeated [default: compose.yaml]
     #[arg(short = 'f', long = "file", value_name = "PATH")]
     compose_files: Vec<String>,
+    /// Deploy a commit only if it changes this path of the repository; may be repeated
+    #[arg(long = "path", value_name = "PATH")]
+    paths: Vec<String>,
     /// Time between two polls; 0 to rely on webhooks
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = parse_seconds)]
     interval: u32,
@@ -39,9 +43,12 @@ pub(super) struct Args {
     /// Allow something outside the stack, as for `token create`; may be repeated
     #[arg(long, value_name = "GRANT")]
     allow: Vec<Grant>,
-    /// Set a variable for the Compose files, or pass on one of yours; may be repeated
+    /// Store a variable for the stack, like `env set`; may be repeated
     #[arg(short, long, value_name = "KEY[=VALUE]")]
     env: Vec<String>,
+    /// Store the variables of a file, like `env import`
+    #[arg(long, value_name = "FILE")]
+    env_file: Option<PathBuf>,
     /// Also check out the submodules
     #[arg(long)]
     recurse_submodules: bool,
@@ -77,9 +84,11 @@ impl Args {
                 keys.trim_end()
             ));
         }
-        if source.has_webhook {
+        if let Some(url) = &source.webhook_url {
+            output::note(format!("Send webhooks to {url}"));
+        } else if source.has_webhook {
             output::note(format!(
-                "Send webhooks to {}/webhook, at the address in a manager's `ui` setting.",
+                "Send webhooks to {}/webhook, at the address of the web UI. To give it one, run `wharfie cluster update --ui-domain DOMAIN`.",
                 path(&self.name)
             ));
         }
@@ -91,12 +100,19 @@ impl Args {
             let text = file.as_deref().map(read).transpose()?;
             Ok(text.map(|text| Secret::new(text.trim())))
         };
-        let variables = self.env.iter().map(|text| variable(text));
+        let mut variables = self
+            .env_file
+            .as_deref()
+            .map(env::read)
+            .transpose()?
+            .unwrap_or_default();
+        variables.extend(env::parse(&self.env)?);
         Ok(NewSource {
             name: self.name.clone(),
             spec: SourceSpec {
                 url: self.url.clone(),
                 reference: self.reference.clone(),
+                paths: self.paths.clone(),
                 files: self.compose_files.clone(),
                 has_submodules: self.recurse_submodules,
                 interval_seconds: self.interval,
@@ -108,8 +124,8 @@ impl Args {
                 ssh_key: secret(&self.ssh_key_file)?,
                 known_hosts: self.known_hosts_file.as_deref().map(read).transpose()?,
                 webhook: secret(&self.webhook_secret_file)?,
-                environment: variables.collect::<Result<_, _>>()?,
             },
+            variables,
             replace: self.replace,
         })
     }
@@ -118,15 +134,6 @@ impl Args {
 fn read(file: &Path) -> Result<String, CliError> {
     let text = File::open(file).and_then(read_text);
     Ok(text.with_context(|| format!("cannot read {}", file.display()))?)
-}
-
-fn variable(text: &str) -> Result<(String, Secret), CliError> {
-    if let Some((name, value)) = text.split_once('=') {
-        return Ok((name.to_owned(), Secret::new(value)));
-    }
-    let value =
-        std::env::var(text).with_context(|| format!("cannot pass on the variable {text}"))?;
-    Ok((text.to_owned(), Secret::new(value)))
 }
 
 fn parse_seconds(text: &str) -> anyhow::Result<u32> {

@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 use wharfie_api_types::x::source::SourceView;
-use wharfie_model::source::short_commit;
+use wharfie_model::commit::short_commit;
 use wharfie_output::{self as output, Table};
 
 pub(super) fn render(sources: &[SourceView], now: Timestamp) -> String {
@@ -39,6 +39,8 @@ fn status(source: &SourceView, now: Timestamp) -> String {
         (None, None, None) if source.is_paused => {}
         (None, None, None) => parts.push("fetching".to_owned()),
     }
+    let skipped = status.skipped.as_deref().map(short_commit);
+    parts.extend(skipped.map(|commit| format!("{commit} changes none of its paths")));
     parts.extend(source.drift.iter().map(|drift| format!("drifted: {drift}")));
     parts.join("; ")
 }

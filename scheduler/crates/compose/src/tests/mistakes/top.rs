@@ -146,7 +146,7 @@ fn missing_files() {
     4 |     env_file: web.env
       |               ^^^^^^^
       |
-    help: to make the file optional, write `{path: …, required: false}`
+    help: to make the file optional, write `{path: …, required: false}`; to keep an `env_file` in the cluster, use `wharfie env import`
     ");
     assert_snapshot!(shown("include: [compose.yaml]\nservices:\n  web: {image: nginx}\n"), @"
     error: files include each other: compose.yaml → compose.yaml

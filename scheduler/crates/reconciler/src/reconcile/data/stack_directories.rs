@@ -94,7 +94,8 @@ pub fn node(state: &State, stack: &Stack, survey: &Survey) -> Result<NodeId, NoN
         .chain(home::of(state, &stack.name))
         .chain([&survey.origin])
         .chain(survey.found.keys())
-        .filter_map(|id| state.nodes.get(id));
+        .filter_map(|id| state.nodes.get(id))
+        .filter(|node| home::is_within_limit(state, &stack.name, node));
     let suitable = candidates.find(|node| users.iter().all(|spec| place::suits(spec, node)));
     suitable.map(|node| node.id.clone()).ok_or_else(|| {
         let constrained = users.iter().filter(|it| it.constraints().next().is_some());

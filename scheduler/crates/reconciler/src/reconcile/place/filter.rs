@@ -5,6 +5,7 @@ use std::sync::Arc;
 use wharfie_model::container::ContainerSpec;
 use wharfie_model::image::ImagePin;
 use wharfie_model::node::{Availability, Node, NodeState};
+use wharfie_model::node_limit::NodeLimit;
 use wharfie_model::service::ServiceSpec;
 
 use super::constraint::{Constraint, canonical_architecture};
@@ -13,6 +14,7 @@ use crate::reconcile::place::unschedulable::{IneligibleReason, Unschedulable};
 
 pub(super) struct Filter {
     constraints: Vec<Constraint>,
+    limit: Option<NodeLimit>,
     /// Has the platform that the service asks for, and the platforms of its image.
     container: Arc<ContainerSpec>,
     /// Allowed platforms; matching any one is enough.
@@ -27,13 +29,14 @@ impl Filter {
     ///
     /// Returns [`Unschedulable::Constraint`] for an invalid constraint.
     pub(super) fn new(spec: &ServiceSpec, data: &[Requirement]) -> Result<Self, Unschedulable> {
-        let parsed = spec.constraints().map(|text| {
+        let parsed = spec.own_constraints().map(|text| {
             Constraint::parse(text).map_err(|error| Unschedulable::Constraint {
                 error: error.to_string(),
             })
         });
         Ok(Self {
             constraints: parsed.collect::<Result<_, _>>()?,
+            limit: spec.node_limit.clone(),
             container: spec.container.clone(),
             platforms: spec.placement.platforms.clone(),
             data: data.to_vec(),
@@ -53,6 +56,10 @@ impl Filter {
             .find(|constraint| !constraint.matches(node))
         {
             let constraint = constraint.to_string();
+            return Some(IneligibleReason::ConstraintNotMet { constraint });
+        }
+        if let Some(limit) = self.limit.as_ref().filter(|limit| !limit.allows(node)) {
+            let constraint = limit.to_string();
             return Some(IneligibleReason::ConstraintNotMet { constraint });
         }
         if let Some(platform) = self

@@ -40,6 +40,20 @@ pub fn suits(spec: &ServiceSpec, node: &Node) -> bool {
     Filter::new(spec, &[]).is_ok_and(|filter| filter.ineligible_reason(node).is_none())
 }
 
+/// Returns a node that could run a service but for the limit of its stack, if no node within that limit can.
+pub fn only_beyond_limit<'a>(state: &'a State, service: &Service) -> Option<&'a Node> {
+    let limit = service.spec.node_limit.as_ref()?;
+    let unlimited = ServiceSpec {
+        node_limit: None,
+        ..ServiceSpec::clone(&service.spec)
+    };
+    let data = data::remaining_requirements(state, service, &unlimited, None);
+    let filter = Filter::new(&unlimited, &data).ok()?;
+    let suitable = || (state.nodes.values()).filter(|node| filter.unsuitable(node).is_none());
+    let first = suitable().next().map(Arc::as_ref);
+    first.filter(|_| !suitable().any(|node| limit.allows(node)))
+}
+
 /// The nodes of a global service.
 pub(crate) struct GlobalPlacement {
     filter: Result<Filter, Unschedulable>,
