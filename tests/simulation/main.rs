@@ -123,7 +123,7 @@ fn detects_a_disk_that_confirms_writes_too_early() {
 
 #[test]
 fn detects_a_command_that_is_executed_twice() {
-    check_detected(Sabotage::NewIdForEachAttempt, 39, "was executed twice");
+    check_detected(Sabotage::NewIdForEachAttempt, 53, "was executed twice");
 }
 
 #[test]
@@ -167,7 +167,7 @@ fn detects_a_rollback_that_keeps_the_newer_data() {
 
 #[test]
 fn detects_data_that_is_deleted_unasked() {
-    check_detected(Sabotage::AlwaysDeleteVolumes, 8, "no user has asked");
+    check_detected(Sabotage::AlwaysDeleteVolumes, 30, "no user has asked");
 }
 
 #[test]
