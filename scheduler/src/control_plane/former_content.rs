@@ -79,7 +79,7 @@ pub(super) fn keep_unchanged_copies(state: &State, stack: &mut Stack) {
     }
 }
 
-/// Removes the earlier contents that no service needs: those of a stack, and the external ones.
+/// Removes the earlier contents that no service needs, if they are external or belong to this stack.
 pub(super) fn remove_unused(draft: &mut Draft<'_>, stack: &str) {
     for kind in KINDS {
         let state = draft.state();

@@ -6,8 +6,8 @@
 //! - the stack has got its image since: no command goes back to an older build;
 //! - it has the inputs of the stack's image, and was not built anew on purpose: the same commit replaces nothing.
 //!
-//! A scope's build counts for an administrator only if the project builds an image of that name, and an administrator's build
-//! counts for a scope only if it was made for its stack.
+//! An administrator gets a scope's build once it is deployed, or if the stack has no image yet. A scope gets an administrator's
+//! build only if it was made for its stack. [`check_meant`] then refuses a build that no service runs, unless it is the deployer's.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

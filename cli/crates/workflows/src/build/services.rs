@@ -279,7 +279,7 @@ pub async fn build_for(
         context, client, &wanted, &unlimited, &progress,
     ))
     .await?;
-    // Of several builds under one name, the last one has it.
+    // If several builds share an image name, only the last build keeps it.
     let is_only = |service: &String| {
         let image = wanted.get(service).map(|it| &it.image);
         wanted

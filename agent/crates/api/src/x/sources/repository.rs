@@ -420,7 +420,7 @@ fn find(listing: &str, reference: &str) -> Option<Head> {
     })
 }
 
-/// Returns the name of the first tag in the output of `git ls-remote`. A name such as `v2.0-rc1` is that of a pre-release.
+/// Returns the name of the first tag in the output of `git ls-remote`. A tag such as `v2.0-rc1` is a pre-release.
 fn first_tag(listing: &str, with_prereleases: bool) -> Option<&str> {
     let is_suffix =
         |it: &[u8]| matches!(it, [b'0'..=b'9', b'-', next] if next.is_ascii_alphabetic());
