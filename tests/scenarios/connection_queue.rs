@@ -177,3 +177,33 @@ fn a_port_that_the_new_version_has_dropped_does_not_cost_the_others_their_client
     assert_eq!(load.stop().lost, Vec::<String>::new());
     host.wharfie("-p shop down -t0").succeeds();
 }
+
+/// The client repeats its SYN. If the first one waited on the old container's node, a move would answer the two separately.
+#[test]
+fn a_connection_through_a_node_that_lags_behind_still_reaches_the_old_container() {
+    let cluster = Cluster::of(1, 1);
+    let host = cluster.host(0);
+    let file = "services:
+  web: {image: 'busybox:1.35', init: true, command: httpd -f -p 80, ports: ['8080:80'], volumes: ['uploads:/uploads']}
+volumes: {uploads: }
+";
+    host.compose("shop", file, "up -d --wait").succeeds();
+    let curl = format!("curl -s --max-time 2 http://{}:8080/", cluster.address(1));
+    eventually("web to answer through the other node", || {
+        let ran = cluster.switch().shell(&curl);
+        (ran.code == 0).then_some(()).ok_or_else(|| ran.to_string())
+    });
+    cluster.freeze(1);
+    std::thread::scope(|scope| {
+        scope.spawn(|| host.wharfie("-p shop restart web").succeeds());
+        let queue = "/proc/net/netfilter/nfnetlink_queue";
+        eventually("the first node to have a queue", || {
+            let ran = host.run("grep", &["-q", ".", queue]);
+            (ran.code == 0).then_some(()).ok_or_else(|| ran.to_string())
+        });
+        let ran = cluster.switch().shell(&curl);
+        cluster.thaw(1);
+        ran.succeeds();
+    });
+    host.wharfie("-p shop down -v -t0").succeeds();
+}

@@ -108,6 +108,7 @@ impl Queues {
             (None, _) => {}
             (Some(before), Change::Extend) => {
                 filter.addresses.extend(&before.addresses);
+                filter.forwarded.extend(&before.forwarded);
                 filter.ports.extend(&before.ports);
             }
             (Some(before), Change::Replace) => {

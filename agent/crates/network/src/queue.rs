@@ -52,7 +52,10 @@ const VERDICT_FOR_ALL: u16 = SUBSYSTEM << 8 | 3;
 /// The connections that wait.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QueueFilter {
+    /// Addresses for which the namespace's own connections wait.
     pub addresses: BTreeSet<IpAddr>,
+    /// Those of them for which the connections that it forwards wait too.
+    pub forwarded: BTreeSet<IpAddr>,
     /// Ports of the host, each on one of its addresses or on all.
     pub ports: BTreeSet<(Option<IpAddr>, u16)>,
     /// The clients that never wait.
@@ -74,8 +77,14 @@ impl QueueFilter {
             let is_in_family = |it: &&IpAddr| it.is_ipv4() == (table.family == libc::NFPROTO_IPV4);
             let direct = (self.direct_clients.iter().filter(is_in_family))
                 .map(|client| Rule::default().source_is(*client).accept());
-            let to_addresses = (self.addresses.iter().filter(is_in_family))
-                .map(|address| Rule::default().destination_is(*address));
+            let to_addresses = self.addresses.iter().filter(is_in_family).map(|address| {
+                let rule = Rule::default().destination_is(*address);
+                if self.forwarded.contains(address) {
+                    rule
+                } else {
+                    rule.is_sent_locally()
+                }
+            });
             let to_ports = self.ports.iter().filter_map(|(address, port)| {
                 let rule = Rule::default().field_is(Field::Transport(2), &port.to_be_bytes());
                 match address {

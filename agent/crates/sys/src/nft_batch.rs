@@ -196,6 +196,11 @@ impl Rule {
         self.meta(libc::NFT_META_OIF).equals(&1_u32.to_ne_bytes())
     }
 
+    /// `iif 0`: a packet that was sent from this namespace has no input interface.
+    pub fn is_sent_locally(self) -> Self {
+        self.meta(libc::NFT_META_IIF).equals(&0_u32.to_ne_bytes())
+    }
+
     /// `ct status dnat`
     pub fn has_dnat(self) -> Self {
         const IPS_DST_NAT: u32 = 1 << 5;

@@ -5,9 +5,13 @@ use std::net::IpAddr;
 use wharfie_model::assignment::{AssignedTask, Assignment};
 use wharfie_model::container::Protocol;
 use wharfie_model::interruption::AssignedQueue;
+use wharfie_model::task::DesiredState;
 use wharfie_network::QueueFilter;
 
 /// Returns the filter of the host. `queues` are those that have not timed out.
+///
+/// A connection from another node waits here only for a container that starts here. If it waited for one that moves away,
+/// it would reach the container by two paths, because its client repeats the SYN, and the second handshake would reset it.
 pub(super) fn of_host(assignment: &Assignment, queues: &[&AssignedQueue]) -> QueueFilter {
     let mut filter = QueueFilter::default();
     for queue in queues {
@@ -25,6 +29,13 @@ pub(super) fn of_host(assignment: &Assignment, queues: &[&AssignedQueue]) -> Que
         });
         filter.ports.extend(tasks.flat_map(|task| own_ports(task)));
     }
+    let starting = (assignment.tasks.iter()).filter(|it| it.desired == DesiredState::Running);
+    let addresses = starting
+        .flat_map(|it| &it.interfaces)
+        .flat_map(|it| it.addresses());
+    filter.forwarded = addresses
+        .filter(|it| filter.addresses.contains(it))
+        .collect();
     filter
 }
 
@@ -37,7 +48,8 @@ pub(super) fn of_container(task: &AssignedTask, queues: &[&AssignedQueue]) -> Qu
     };
     let addresses = queues.iter().filter(applies).flat_map(|it| &it.addresses);
     QueueFilter {
-        addresses: addresses.copied().collect(),
+        addresses: addresses.clone().copied().collect(),
+        forwarded: addresses.copied().collect(),
         ..QueueFilter::default()
     }
 }
