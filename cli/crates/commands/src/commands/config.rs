@@ -14,6 +14,7 @@ use clap::ValueEnum;
 use serde::Serialize;
 use serde_json::{Map, Value};
 use wharfie_compose::{Canonical, Mapping, Project, Purpose, Resources, Steps, Tree};
+use wharfie_model::commit::COMMIT_VARIABLE;
 use wharfie_model::sorted_json;
 use wharfie_output as output;
 use wharfie_output::Table;
@@ -191,12 +192,9 @@ impl Args {
         } else if self.images {
             lines(self.images(project))
         } else if self.environment {
-            lines(
-                project
-                    .environment
-                    .iter()
-                    .map(|(key, value)| format!("{key}={value}")),
-            )
+            // The commit is looked up only for some projects, and Docker Compose does not list it.
+            let variables = (project.environment.iter()).filter(|(key, _)| *key != COMMIT_VARIABLE);
+            lines(variables.map(|(key, value)| format!("{key}={value}")))
         } else if self.variables {
             match self.format {
                 None => variables(project),
