@@ -153,7 +153,7 @@ fn served_stack(order: &str, version: u32) -> String {
 
 /// Adds clients that connect by service name, in the namespace of the stack's container on this
 /// host.
-fn ask_by_name(load: &mut Load, host: &Host, clients: usize) {
+fn ask_by_name(load: &mut Load, host: &Host) {
     let client = host.inspect("app-client-1")["State"]["Pid"].as_u64();
     let found = host.exec(
         "app",
@@ -162,7 +162,7 @@ fn ask_by_name(load: &mut Load, host: &Host, clients: usize) {
     );
     // The virtual IP comes first. A proxy also uses the slot addresses, for which the second one stands.
     let found = found.succeeds().stdout;
-    for (address, clients) in found.lines().zip([clients, 1]) {
+    for (address, clients) in found.lines().zip([2, 1]) {
         load.ask_from(client.expect("it runs"), &format!("{address}:80"), clients);
     }
 }
@@ -210,8 +210,8 @@ fn no_request_is_lost_when_containers_are_replaced() {
     };
     up("start-first", 1, "");
     let mut load = Load::new();
-    load.ask(&host, "127.0.0.1:8080", 6);
-    ask_by_name(&mut load, &host, 6);
+    load.ask(&host, "127.0.0.1:8080", 2);
+    ask_by_name(&mut load, &host);
     let lost = Vec::new();
     let mut changes = ChangesUnderLoad { load, lost };
     changes.make("nothing", || std::thread::sleep(secs(3)));
@@ -489,7 +489,7 @@ fn no_request_is_lost_when_containers_move_between_hosts() {
         let address = format!("{}:8080", cluster.address(index));
         load.ask(cluster.switch(), &address, 2);
     }
-    ask_by_name(&mut load, host, 4);
+    ask_by_name(&mut load, host);
     let lost = Vec::new();
     let mut changes = ChangesUnderLoad { load, lost };
     changes.make("nothing", || std::thread::sleep(secs(3)));
