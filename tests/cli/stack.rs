@@ -270,7 +270,7 @@ fn down_reports_what_is_removed() {
      Container shop-web-1 Removed
      Network shop_default Removed
     "#);
-    assert!(node.requests()[1].contains(r#""timeout":3"#));
+    assert!(node.requests()[2].contains(r#""timeout":3"#));
 }
 
 #[test]

@@ -202,8 +202,11 @@ fn a_push_goes_live_through_a_webhook_and_a_failed_commit_is_tried_once() {
     host.wharfie("source ls")
         .says("paused")
         .never_says("drifted");
+    origin.shell(&format!("git push -qf ../served/app.git {second}:main"));
+    host.wharfie("source sync app").succeeds().says(&second);
+    host.wharfie("source logs app").says("is older than commit");
     host.wharfie("source rm app").succeeds();
-    host.wharfie(page).says("three");
+    host.wharfie(page).says("two");
     host.wharfie("-p app down").succeeds();
 }
 

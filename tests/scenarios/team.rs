@@ -71,10 +71,12 @@ volumes: {data: {}}";
     for line in [
         "PASSWORD=other wharfie up -d",
         "wharfie --env-file .env up -d",
+        "PASSWORD=other wharfie plan --out ../plan",
     ] {
         let refused = laptop.run(line).fails_with(1);
         refused.says("overrides the cluster's value of PASSWORD");
     }
+    (laptop.run("PASSWORD=other wharfie plan --yes --out ../plan")).succeeds();
     run("env import .env").fails_with(1).says("--yes");
 
     run("env set PASSWORD=second-value").succeeds();
@@ -113,10 +115,93 @@ volumes: {data: {}}";
         .fails_with(1)
         .says("do not descend from commit");
     run("down -v").fails_with(1).says("--yes");
+    for words in [
+        "up -d -V",
+        "volume rm app_data",
+        "container rm -v app-web-1",
+    ] {
+        run(words).fails_with(1).says("this deletes");
+    }
     assert_eq!(password(), "second-value\n");
     run("down -v --yes").succeeds();
     run("context rename prod live").succeeds();
     run("context ls").says("live").never_says("prod");
+}
+
+#[test]
+fn a_plain_up_deploys_no_build_that_nobody_meant() {
+    const STACK: &str = "
+x-wharfie: {context: prod}
+services:
+  web:
+    image: shop
+    build: {context: ., args: {FLAVOR: $FLAVOR}}
+    init: true
+    command: [sleep, '1000', '${PAUSE:-1}']
+    x-wharfie: {min_healthy: 0s}";
+    let cluster = Cluster::of(1, 0);
+    let laptop = Laptop::of(&cluster);
+    laptop.write("compose.yaml", STACK);
+    laptop.write(
+        "Dockerfile",
+        "FROM busybox:1.35\nARG FLAVOR\nCOPY version /",
+    );
+    laptop.write("version", "committed");
+    laptop.run(&format!("git init -q && {COMMIT}")).succeeds();
+    let run = |words: &str| laptop.run(&format!("wharfie {words}"));
+    run("env set FLAVOR=plain PAUSE=1").succeeds();
+    run("up -d --build").succeeds();
+    for words in ["build", "plan --build"] {
+        let refused = laptop.run(&format!("FLAVOR=other wharfie {words}"));
+        (refused.fails_with(1)).says("overrides the cluster's value of FLAVOR");
+    }
+    let planned = laptop.run("PAUSE=1234567 wharfie plan").succeeds();
+    planned.says("***").never_says("1234567");
+    laptop.run("PAUSE=2 wharfie build").succeeds();
+    // Changes that were discarded afterwards, and a build for another stack under the same name.
+    for build in [
+        "echo discarded >version && wharfie build && git checkout -q version",
+        "echo staged >version && wharfie -p staging build",
+    ] {
+        laptop.run(build).succeeds();
+        run("up -d").fails_with(1).says("--build");
+    }
+    assert_eq!(run("exec -T web cat /version").stdout, "committed\n");
+    run("down").succeeds();
+}
+
+#[test]
+fn both_authors_are_told_when_a_deployment_is_superseded() {
+    const STACK: &str = "
+x-wharfie: {context: prod}
+services:
+  web:
+    image: busybox:1.35
+    init: true
+    command: sleep 1000
+    healthcheck: {test: [CMD, $CHECK], start_period: 5m, start_interval: 200ms}";
+    let cluster = Cluster::of(1, 0);
+    let laptop = Laptop::of(&cluster);
+    laptop.write("compose.yaml", STACK);
+    let up = |author: &str, check: &str| {
+        let up = format!("git config user.email {author} && CHECK={check} wharfie up -d --wait");
+        laptop.run(&up)
+    };
+    laptop.run("git init -q").succeeds();
+    std::thread::scope(|scope| {
+        let first = scope.spawn(|| up("ann@example.com", "false"));
+        eventually("the first deployment has begun", || {
+            let ran = cluster.host(0).wharfie("-p app ps -q");
+            (!ran.stdout.is_empty())
+                .then_some(())
+                .ok_or(ran.to_string())
+        });
+        let second = up("bob@example.com", "true").succeeds();
+        second.says("this supersedes").says("ann@example.com");
+        let first = first.join().unwrap();
+        first.says("has superseded").says("bob@example.com");
+    });
+    cluster.host(0).wharfie("-p app down").succeeds();
 }
 
 #[test]
@@ -128,6 +213,7 @@ services:
     init: true
     command: sleep 1000
     mem_limit: ${MEMORY:-64m}
+    cpus: ${CPUS:-0.5}
     deploy: {replicas: '${REPLICAS:-2}', placement: {constraints: ['node.hostname != ${NOT:-none}']}}";
     let cluster = Cluster::of(1, 1);
     let laptop = Laptop::of(&cluster);
@@ -140,12 +226,13 @@ services:
     let www = cluster.switch().path("work/www");
     let httpd = format!("busybox httpd -f -p 10.77.0.254:8098 -h {}", www.display());
     let _server = Server::start(cluster.switch(), &httpd);
-    let grants = "--allow image=busybox --allow memory=128m --allow replicas=3";
+    let grants = "--allow image=busybox --allow memory=128m --allow cpus=1 --allow replicas=3";
     let job = job(&laptop, &format!("ci --stack app {grants}"));
     for (variables, reason) in [
         ("MEMORY=65m", "130m of memory, with a quota of 128m"),
         ("MEMORY=0", "without a limit for memory"),
-        ("MEMORY=16m REPLICAS=4", "--allow replicas=4"),
+        ("CPUS=0.75", "1.5 of CPUs, with a quota of 1"),
+        ("MEMORY=16m CPUS=0.25 REPLICAS=4", "--allow replicas=4"),
         ("NOT=node1", "--allow node=node0"),
     ] {
         let refused = laptop.run(&format!("{variables} {job} up -d"));
@@ -197,6 +284,7 @@ secrets: {key: {external: true}}";
     );
     assert_eq!(host.wharfie("-p app ps -q other").stdout, other);
     host.compose("app", STACK, "plan").says("Nothing to do");
+    (host.wharfie("-p app rollback").fails_with(1)).says("an external secret");
     host.wharfie("-p app down").succeeds();
     host.wharfie("secret rm key").succeeds();
     assert_eq!(host.wharfie("secret ls -q").stdout, "");

@@ -42,7 +42,7 @@ pub async fn preview(
     client: Option<&Client>,
     request: &DeployRequest,
 ) -> Result<PlanAnswer, CliError> {
-    let answer = match client {
+    let mut answer = match client {
         Some(client) => ask(client, request).await?,
         None => {
             let hostname = nix::unistd::gethostname().unwrap_or_default();
@@ -55,6 +55,11 @@ pub async fn preview(
             }
         }
     };
+    // The node hides the stored values, but it does not know those that override them.
+    let differences = (answer.plan.services.iter_mut()).flat_map(|it| &mut it.differences);
+    for difference in differences.filter(|it| it.attribute != "image") {
+        difference.after = (difference.after.as_deref()).map(|it| output::masked(it).into_owned());
+    }
     for warning in &answer.warnings {
         output::note(format!("warning: {warning}"));
     }

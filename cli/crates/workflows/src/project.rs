@@ -37,7 +37,7 @@ use wharfie_syntax::source_url::redact_urls;
 
 use self::destination::Destination;
 use self::preflight::Known;
-pub use self::preflight::Need;
+pub use self::preflight::{Need, Used};
 use crate::args::{Ansi, Global, ProgressMode};
 use crate::docker_config;
 use crate::error::CliError;

@@ -50,6 +50,8 @@ pub struct Preflight {
     pub by: String,
     /// Whether that was the caller.
     pub is_own: bool,
+    /// Whether the caller is the stack's Git source.
+    pub is_source: bool,
     /// The repository of the stack's Git source, unless that is paused or is the caller.
     pub source: Option<String>,
     /// The images that the stack has from builds, although this node may have nothing under their names.

@@ -27,10 +27,8 @@ pub(super) fn get(context: &Context, request: &ApiRequest, name: &str) -> Json<P
     Json(Preflight {
         variables: (state.variables.get(name))
             .map_or_else(Default::default, |it| it.values.clone()),
-        // A source follows its reference, also back.
-        commit: running
-            .filter(|_| !is_source)
-            .and_then(|it| it.commit.clone()),
+        commit: running.and_then(|it| it.commit.clone()),
+        is_source,
         is_own: running.is_some_and(|it| match &author {
             Some(author) => it.by.split(" as ").next() == Some(author),
             None => request.scope().is_none() && it.by == user_of(context, request),

@@ -15,9 +15,10 @@ use crate::build::call::Call;
 use crate::build::progress::BuildProgress;
 use crate::build::services::{build_services, fetched_request};
 use crate::build::{apply_arguments, bake};
+use crate::consent::Consent;
 use crate::deploy;
 use crate::error::CliError;
-use crate::project::{Context, ServiceSelection, dependencies};
+use crate::project::{Context, ServiceSelection, Used, dependencies};
 
 /// Build or rebuild services
 #[derive(Debug, clap::Args)]
@@ -61,6 +62,9 @@ pub(crate) struct Args {
     /// Also build dependencies (transitively)
     #[arg(long)]
     with_dependencies: bool,
+    /// Build even if the environment overrides stored variables
+    #[arg(short, long)]
+    yes: bool,
     /// Accepted for compatibility with Docker Compose: there is only one builder
     #[arg(long, hide = true)]
     builder: Option<String>,
@@ -109,6 +113,8 @@ impl Args {
             }
             return Ok(ExitCode::SUCCESS);
         }
+        let consent = Consent::of(self.yes, "--yes");
+        deploy::review::check_overrides(context, selection, Used::Builds, consent)?;
         let client = context.node().await?;
         let mode = if self.quiet {
             ProgressMode::Quiet

@@ -16,6 +16,7 @@ use wharfie_output as output;
 use super::CommandResult;
 use super::resource::ListFormat;
 use super::up::{self, Pull, parse_scale};
+use crate::consent::Consent;
 use crate::converge::stack_path;
 use crate::error::CliError;
 use crate::plan;
@@ -57,6 +58,9 @@ pub(crate) struct Args {
     /// Write the plan to a file, for `up --plan-file`
     #[arg(short, long, value_name = "FILE")]
     out: Option<PathBuf>,
+    /// Build or save the plan even if it overrides stored variables or has an older commit
+    #[arg(short, long)]
+    yes: bool,
     /// Exit with status 3 if there are changes
     #[arg(long)]
     exit_code: bool,
@@ -98,7 +102,8 @@ impl Args {
         };
         let builds = self.build && !context.global.dry_run;
         let built = if builds {
-            up.build_images(context).await?
+            up.build_images(context, Consent::of(self.yes, "--yes"))
+                .await?
         } else {
             Vec::new()
         };
@@ -107,7 +112,9 @@ impl Args {
             no_build: builds,
             ..up
         };
-        let (client, request) = up.planned_request(context).await?;
+        // A saved plan is applied without further questions.
+        let consent = Consent::of(self.yes || self.out.is_none(), "--yes");
+        let (client, request) = up.planned_request(context, consent).await?;
         let request = DeployRequest { built, ..request };
         let answer = plan::preview(client.as_ref(), &request).await?;
         let unbuilt = plan::awaiting_builds(&request);

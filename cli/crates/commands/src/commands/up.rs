@@ -38,7 +38,7 @@ use crate::error::CliError;
 use crate::operation;
 use crate::plan;
 use crate::progress::{Intent, Progress, StatusDiff};
-use crate::project::{Context, ServiceSelection, dependencies, no_such_service};
+use crate::project::{Context, ServiceSelection, Used, dependencies, no_such_service};
 use crate::unclean_stops::FailedHook;
 
 mod attached;
@@ -300,7 +300,7 @@ impl Args {
 
     /// Prints the plan of `up --dry-run`.
     pub(super) async fn show_plan(&self, context: &Context) -> CommandResult {
-        let (client, request) = self.planned_request(context).await?;
+        let (client, request) = self.planned_request(context, Consent::Given).await?;
         let answer = plan::preview(client.as_ref(), &request).await?;
         plan::print_before_builds(&answer.plan, &plan::awaiting_builds(&request));
         Ok(ExitCode::SUCCESS)
@@ -310,6 +310,7 @@ impl Args {
     pub(super) async fn planned_request(
         &self,
         context: &Context,
+        consent: Consent,
     ) -> Result<(Option<Client>, DeployRequest), CliError> {
         if let Some(file) = &self.plan_file {
             return Ok((context.existing_node().await?, plan::read(context, file)?));
@@ -318,7 +319,7 @@ impl Args {
         let mut project = context.load_for_up(selection)?;
         self.check_service_names(context, &project.stack)?;
         let client = context.existing_node().await?;
-        let commit = review::check(context, &project, selection, Consent::Given)?;
+        let commit = review::check(context, &project, selection, consent)?;
         if let Some(client) = client.as_ref().filter(|_| self.yes) {
             changed_volumes::preview(client, &mut project.stack).await?;
         }
@@ -347,11 +348,14 @@ impl Args {
     }
 
     /// Builds the images that `up --build` would. Returns their services.
-    pub(super) async fn build_images(&self, context: &Context) -> Result<Vec<String>, CliError> {
-        let project = context.load_for_up(ServiceSelection::new(
-            &self.services,
-            dependencies(self.no_deps),
-        ))?;
+    pub(super) async fn build_images(
+        &self,
+        context: &Context,
+        consent: Consent,
+    ) -> Result<Vec<String>, CliError> {
+        let selection = ServiceSelection::new(&self.services, dependencies(self.no_deps));
+        let project = context.load_for_up(selection)?;
+        review::check_overrides(context, selection, Used::Builds, consent)?;
         build_for(
             context,
             &context.node().await?,

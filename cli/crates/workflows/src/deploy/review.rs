@@ -11,7 +11,7 @@ use wharfie_output as output;
 
 use crate::consent::Consent;
 use crate::error::CliError;
-use crate::project::{Context, ServiceSelection};
+use crate::project::{Context, ServiceSelection, Used};
 
 /// Returns the commit that the project is from.
 ///
@@ -45,25 +45,16 @@ pub fn check(
     }
     if let Some(risk) = lost_commit(directory, commit.as_ref(), preflight) {
         // On the node's own host, developers go back and forth between commits, as they do with Docker.
-        let consent = if is_remote { consent } else { Consent::Given };
+        // A source follows its reference, and has nobody to ask.
+        let asks = is_remote && !preflight.is_source;
+        let consent = if asks { consent } else { Consent::Given };
         consent.require(
             context,
             &risk,
             "Update your checkout, or use `wharfie rollback`.",
         )?;
     }
-    let overridden = context.overridden(selection)?;
-    if !overridden.is_empty() {
-        let risk = format!(
-            "your environment or --env-file overrides the cluster's value of {}",
-            overridden.join(", ")
-        );
-        consent.require(
-            context,
-            &risk,
-            "Unset the variable, or store the new value with `wharfie env set`.",
-        )?;
-    }
+    check_overrides(context, selection, Used::Project, consent)?;
     // Otherwise nobody would notice a misspelled path.
     for file in context
         .stood_in_for()
@@ -83,6 +74,31 @@ pub fn check(
         ));
     }
     Ok(commit)
+}
+
+/// Asks before stored variables are overridden. A build needs that too, because a later `up` deploys it.
+///
+/// # Errors
+///
+/// Fails unless the user accepts the other values.
+pub fn check_overrides(
+    context: &Context,
+    selection: ServiceSelection<'_>,
+    used: Used,
+    consent: Consent,
+) -> Result<(), CliError> {
+    if context.preflight().is_none_or(|it| it.variables.is_empty()) {
+        return Ok(());
+    }
+    let names = context.overridden(selection, used)?.join(", ");
+    if names.is_empty() {
+        return Ok(());
+    }
+    consent.require(
+        context,
+        &format!("your environment or --env-file overrides the cluster's value of {names}"),
+        "Unset the variable, or store the new value with `wharfie env set`.",
+    )
 }
 
 /// Describes how a deployment would undo the running commit. Deployers may rewrite their own history.

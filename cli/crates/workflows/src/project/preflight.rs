@@ -33,6 +33,13 @@ pub enum Need {
     ForNames,
 }
 
+/// The part of a project that a command sends to the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Used {
+    Builds,
+    Project,
+}
+
 pub(super) struct Known {
     stack: String,
     preflight: Preflight,
@@ -54,16 +61,7 @@ impl Context {
         let text = concatenate(&options.files, &self.disk).unwrap_or_default();
         let has_any = |words: &[&str]| words.iter().any(|word| text.contains(word));
         let is_worthwhile = match need {
-            Need::Required => true,
-            Need::ToShow | Need::ToSelect => has_any(&[
-                "$",
-                "env_file",
-                "environment",
-                "args",
-                "profiles",
-                "include",
-                "extends",
-            ]),
+            Need::Required | Need::ToShow | Need::ToSelect => true,
             Need::ForNames => {
                 has_any(&["profiles"])
                     || has_any(&["$", "include", "extends"])
@@ -92,7 +90,16 @@ impl Context {
         };
         // What the files spell out is no secret, and may well be part of a name.
         let values = (preflight.variables.iter()).map(|(name, it)| (name.as_str(), it.reveal()));
-        let hidden = values.filter(|(_, value)| !text.contains(value) && !stack.contains(value));
+        let explicit = if self.global.env_files.is_empty() {
+            &self.environment
+        } else {
+            &options.environment
+        };
+        let overriding = (preflight.variables.keys())
+            .filter_map(|name| Some((name.as_str(), explicit.get(name)?.as_str())));
+        let hidden = values
+            .chain(overriding)
+            .filter(|(_, value)| !text.contains(value) && !stack.contains(value));
         output::hide_in_messages(Mask::new(hidden));
         let first = options.files.first().map(|source| source.path.as_path());
         let commit = first.filter(|_| has_any(&[COMMIT_VARIABLE, "include", "extends"]));
@@ -176,10 +183,11 @@ impl Context {
         }))
     }
 
-    /// Returns the stored variables to which the environment or `--env-file` gives another value that changes the project.
+    /// Returns the stored variables to which the environment or `--env-file` gives another value that changes what is `used`.
     pub(crate) fn overridden(
         &self,
         selection: ServiceSelection<'_>,
+        used: Used,
     ) -> Result<Vec<String>, CliError> {
         let stored = self.preflight().into_iter().flat_map(|it| &it.variables);
         let options = self.load_options(selection, Steps::default(), Warnings::Hidden)?;
@@ -191,7 +199,7 @@ impl Context {
         let outcome = |options: &LoadOptions| {
             let project = wharfie_compose::load(options, &self.disk).ok()?;
             let args = Vec::from_iter(project.builds.into_values().map(|it| (it.args, it.secrets)));
-            Some((project.stack, args))
+            Some(((used == Used::Project).then_some(project.stack), args))
         };
         let actual = differing.peek().map(|_| outcome(&options));
         let matters = differing.filter(|(name, value)| {
