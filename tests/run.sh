@@ -1,20 +1,28 @@
 #!/bin/sh
-# Installs what the tests need (Debian 12 or 13, root, a Rust toolchain) and runs them all.
+# Installs what the tests need (Debian 12 or 13, root, a Rust toolchain) and runs them.
 #
-#   tests/run.sh [FILTER]      only the tests whose names contain FILTER
+#   tests/run.sh               every test except those in tests/slow.txt, as in CI
+#   tests/run.sh --all         every test
+#   tests/run.sh FILTER        the tests whose names contain FILTER, slow or not
 #
 # Property tests try the same cases in each run, so that a change fails for what it changed;
 # PROPTEST_RNG_SEED=N tries others.
 #
 # At the end stands what failed, with its output; the whole is in target/tests.log. After
-# WHARFIE_TESTS_LIMIT seconds (4800) what still runs is killed, and has failed. The tests run in a pid namespace
+# WHARFIE_TESTS_LIMIT seconds (7200) what still runs is killed, and has failed. The tests run in a pid namespace
 # of their own, so that nothing outlives them, whatever happens.
 set -eu
 cd "$(dirname "$0")/.."
 
 [ "$(id -u)" = 0 ] || { echo "tests/run.sh: the tests make containers and networks: run them as root" >&2; exit 1; }
 
-limit=${WHARFIE_TESTS_LIMIT:-4800}
+case ${1:-} in
+    '') set -- regular ;;
+    --all) shift; set -- all "$@" ;;
+    *) set -- all "$@" ;;
+esac
+
+limit=${WHARFIE_TESTS_LIMIT:-7200}
 began=$(date +%s)
 export PROPTEST_RNG_SEED="${PROPTEST_RNG_SEED:-1}"
 # Scenarios mostly wait: for health checks, grace periods and elections.
@@ -35,7 +43,7 @@ bounded() {
 # The shell is the namespace's process 1, which reaps what the tests orphan: it must not become cargo.
 run_tests() {
     bounded unshare --pid --fork --kill-child --mount-proc \
-        sh -c 'cargo xtask test all "$@"; exit $?' sh "$@"
+        sh -c 'cargo xtask test "$@"; exit $?' sh "$@"
 }
 
 # What the log says of each test program that failed, and which tests had no end. Backtraces would push the messages
@@ -74,6 +82,7 @@ code=$log.code
 { run_tests "$@" 2>&1 && echo 0 >"$code" || echo $? >"$code"; } | tee "$log"
 result=$(cat "$code")
 rm -f "$code"
+[ "$1" = all ] || echo "tests/run.sh: $(grep -c '^[^#]' tests/slow.txt) slow tests were skipped. To run them: cargo xtask test slow"
 [ "$result" = 0 ] && exit 0
 echo
 echo "======== what failed (exit code $result)"

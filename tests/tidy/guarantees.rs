@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use crate::{name, root};
+use crate::{name, root, sources};
 
 /// A promise: a paragraph that starts with its ID, as in `**U1.**`, and the list that follows it.
 struct Promise<'a> {
@@ -80,6 +80,28 @@ fn every_promise_has_checks_that_run() {
     // A promise in another format would escape the check.
     assert!(!promises(&page).is_empty());
     assert_eq!(promises(&page).len(), page.matches("*Checks:*").count());
+}
+
+/// CI leaves out the tests in `tests/slow.txt`.
+#[test]
+fn slow_tests_exist_and_leave_every_promise_a_check_in_ci() {
+    let list = read("../tests/slow.txt");
+    let lines = list
+        .lines()
+        .filter(|it| !it.is_empty() && !it.starts_with('#'));
+    let slow = BTreeSet::from_iter(lines.filter_map(|path| path.rsplit("::").next()));
+    assert!(!slow.is_empty());
+    let files = ["tests/scenarios", "tests/chaos"]
+        .into_iter()
+        .flat_map(sources);
+    let code = String::from_iter(files.map(|path| fs::read_to_string(path).unwrap()));
+    let missing = slow.iter().filter(|it| why_not_run(it, &code).is_some());
+    assert_eq!(Vec::from_iter(missing.copied()), Vec::<&str>::new());
+    let page = read("guarantees.md");
+    let mut unchecked = promises(&page);
+    unchecked.retain(|it| it.checks.iter().all(|(test, _)| slow.contains(test)));
+    let ids = Vec::from_iter(unchecked.iter().map(|it| it.id));
+    assert_eq!(ids, Vec::<&str>::new(), "CI checks none of these");
 }
 
 /// A new guide makes new promises.

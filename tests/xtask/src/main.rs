@@ -1,7 +1,7 @@
 //! `cargo xtask`: the entry point for checks, tests, benchmarks, generated files and releases.
 //!
 //! Each task is a list of commands that run in the repository's root until one fails. Only `soak`
-//! installs test dependencies; `tests/run.sh` does that before it runs `cargo xtask test all`.
+//! installs test dependencies; `tests/run.sh` does that before it runs `cargo xtask test`.
 #![allow(clippy::print_stderr)]
 
 mod fuzz;

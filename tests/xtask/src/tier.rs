@@ -24,12 +24,22 @@ const ROOT_TESTS: [&str; 3] = [
     "sandboxed_targets_hold_their_properties",
 ];
 
+/// Returns the names of the tests that CI has no time for.
+fn slow_tests() -> impl Iterator<Item = &'static str> {
+    let lines = include_str!("../../slow.txt").lines();
+    lines.filter(|line| !line.is_empty() && !line.starts_with('#'))
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Tier {
     /// The tests that need neither root nor other programs
     Unit,
     /// End-to-end tests on simulated hosts; needs root and one earlier run of tests/run.sh
     Scenarios,
+    /// Every test except the slow ones, as in CI; needs root and one earlier run of tests/run.sh
+    Regular,
+    /// The tests in tests/slow.txt; needs root and one earlier run of tests/run.sh
+    Slow,
     /// Every test; needs root and one earlier run of tests/run.sh
     All,
 }
@@ -74,17 +84,27 @@ impl Tier {
                 ])
             }
             Self::Scenarios => tests.arg("--test=scenarios"),
-            Self::All => tests.arg("--tests"),
+            Self::Regular | Self::Slow | Self::All => tests.arg("--tests"),
         };
         let mut commands = vec![tests];
-        if self != Self::Scenarios {
+        if !matches!(self, Self::Scenarios | Self::Slow) {
             commands.push(cargo("test --locked --workspace --no-fail-fast --doc"));
         }
-        for command in &mut commands {
-            command.arg("--").args(filters);
-            if self == Self::Unit {
-                command.args(ROOT_TESTS.iter().flat_map(|name| ["--skip", name]));
+        let mut selected = Vec::from_iter(filters.iter().map(String::as_str));
+        let mut skipped = Vec::new();
+        match self {
+            Self::Unit => skipped.extend(ROOT_TESTS),
+            Self::Regular => skipped.extend(slow_tests()),
+            Self::Slow => {
+                selected = slow_tests().collect();
+                let differs = |name: &&str| !filters.iter().any(|it| name.contains(it));
+                skipped.extend(slow_tests().filter(|name| !filters.is_empty() && differs(name)));
             }
+            Self::Scenarios | Self::All => {}
+        }
+        for command in &mut commands {
+            command.arg("--").args(&selected);
+            command.args(skipped.iter().flat_map(|name| ["--skip", name]));
         }
         commands
     }
