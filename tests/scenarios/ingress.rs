@@ -358,14 +358,6 @@ fn a_domain_gets_a_certificate_and_https() {
     ));
     assert_eq!(redirected.stdout, "308 https://app.example.org/a?b=c");
     host.wharfie("ingress ls").succeeds().says("valid for");
-    host.wharfie("cluster update --ui-domain ui.example.org")
-        .succeeds();
-    eventually("the web UI has a certificate", || {
-        let ran = host.shell(&format!("{curl} https://ui.example.org/ui"));
-        (ran.code == 0).then_some(()).ok_or(ran.to_string())
-    });
-    host.wharfie_with(&["cluster", "update", "--ui-domain", ""])
-        .succeeds();
     // The next deployment reuses the certificate, because authorities rate-limit orders.
     let serial =
         format!("{curl} -v https://app.example.org/ 2>&1 >/dev/null | grep -i 'start date'");
@@ -386,6 +378,14 @@ fn a_domain_gets_a_certificate_and_https() {
     serves(&host, "app.example.org", 2001);
     host.wharfie("-p app down").succeeds();
     host.leaves_nothing();
+
+    host.shell("ip address add 10.77.0.1/32 dev lo").succeeds();
+    (host.wharfie("cluster init --advertise-addr 10.77.0.1")).succeeds();
+    (host.wharfie("cluster update --ui-domain ui.example.org")).succeeds();
+    eventually("the web UI has a certificate", || {
+        let ran = host.shell(&format!("{curl} https://ui.example.org/ui"));
+        (ran.code == 0).then_some(()).ok_or(ran.to_string())
+    });
 }
 
 #[test]

@@ -120,7 +120,8 @@ volumes: {data: {}}";
         "volume rm app_data",
         "container rm -v app-web-1",
     ] {
-        run(words).fails_with(1).says("this deletes");
+        let refused = run(&format!("--context prod {words}"));
+        refused.fails_with(1).says("this deletes");
     }
     assert_eq!(password(), "second-value\n");
     run("down -v --yes").succeeds();
@@ -199,7 +200,7 @@ services:
         let second = up("bob@example.com", "true").succeeds();
         second.says("this supersedes").says("ann@example.com");
         let first = first.join().unwrap();
-        first.says("has superseded").says("bob@example.com");
+        first.fails_with(1).says("deployment 2 by bob@example.com");
     });
     cluster.host(0).wharfie("-p app down").succeeds();
 }
