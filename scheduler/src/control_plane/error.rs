@@ -550,7 +550,7 @@ impl CommandError {
                 "Return to a deployment from `wharfie rollout history` with `wharfie rollback --to NUMBER`, or deploy the version you want with `wharfie up`.".into(),
             ),
             Self::UnknownDeployment { number: None, known, .. } if known.len() > 1 => Some(
-                "A rollback skips deployments that differ only in the number of containers, or in an external secret or config. `wharfie rollout history` lists them all.".into(),
+                "A rollback skips deployments that did not complete, and deployments that differ only in the number of containers or in an external secret or config. `wharfie rollout history` lists them all.".into(),
             ),
             Self::UnknownDeployment { .. } => {
                 Some("`wharfie rollout history` lists the deployments that you can roll back to.".into())

@@ -54,7 +54,7 @@ const VERDICT_FOR_ALL: u16 = SUBSYSTEM << 8 | 3;
 pub struct QueueFilter {
     /// Addresses for which the namespace's own connections wait.
     pub addresses: BTreeSet<IpAddr>,
-    /// Those of them for which the connections that it forwards wait too.
+    /// The subset of `addresses` for which forwarded connections wait too.
     pub forwarded: BTreeSet<IpAddr>,
     /// Ports of the host, each on one of its addresses or on all.
     pub ports: BTreeSet<(Option<IpAddr>, u16)>,

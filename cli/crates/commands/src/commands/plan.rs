@@ -58,7 +58,7 @@ pub(crate) struct Args {
     /// Write the plan to a file, for `up --plan-file`
     #[arg(short, long, value_name = "FILE")]
     out: Option<PathBuf>,
-    /// Build or save the plan even if it overrides stored variables or has an older commit
+    /// With --build or --out, override stored variables without asking; with --out, also accept an older commit
     #[arg(short, long)]
     yes: bool,
     /// Exit with status 3 if there are changes
